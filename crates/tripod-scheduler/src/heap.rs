@@ -54,6 +54,8 @@ pub(crate) use forecast::HandlerEnding;
 pub(crate) use handoff::note_own_spawn;
 pub(crate) use light::Light;
 pub(crate) use probe::as_polling_thread;
+#[cfg(feature = "tower")]
+pub(crate) use rule::BRIEF_NS;
 pub(crate) use rule::{Awaits, SETTLE_NS, STALL_NS};
 use rule::{Gate, HeapSituation, RunPermission};
 
@@ -250,11 +252,6 @@ impl Heap {
             }
             state = attempt.state();
         }
-        if matches!(state.status, GateStatus::Running | GateStatus::Resumed) {
-            state.status = GateStatus::Polled;
-        }
-        (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
-        state.began_ns.get_or_insert(now_ns);
         attempt.note_poll(&mut state, now_ns);
         let awaited_work = state.awaits_work;
         if state.has_native_forecast() && state.touched_before_bytes.is_none() {
@@ -262,39 +259,48 @@ impl Heap {
         }
         drop(state);
         let before_bytes = consumed_by_thread_bytes();
-        let is_due = attempt.probe.is_due();
         if awaited_work {
             self.note_handoff(attempt, false, now_ns);
         }
-        let metered = need.map(|_| self.note_poll(attempt, now_ns));
         let poll = || attempt.probe.poll(|cx| attempt.account.count(|| poll(cx)));
-        let ((result, has_spawned), new_children) = match metered {
-            Some(_) if attempt.task.sort != Sort::Blocking => {
-                children::watch(|| handoff::watch(is_new, poll))
-            }
-            _ => ((poll(), false), Vec::new()),
-        };
-        if let Some(metered) = metered {
-            let mut state = attempt.state();
-            let has_spawned = has_spawned || !new_children.is_empty();
-            let awaits_child = state.children.renew(new_children);
-            if result.is_pending() && !awaits_child && (is_due || has_spawned) {
-                // An idle thread takes work without a sign, and a batch exists to do such work.
-                let may_be_unseen = attempt.task.batch.is_some() && !self.options.is_simulated;
-                attempt.note_progress(&mut state, has_spawned || may_be_unseen);
-            }
-            let awaits_work = result.is_pending() && state.awaits_work;
-            drop(state);
-            metered.end(now_ns);
-            if awaits_work {
-                self.note_handoff(attempt, true, now_ns);
-            }
-        }
+        let result =
+            if need.is_some() { self.poll_metered(attempt, is_new, now_ns, poll) } else { poll() };
         let consumed_bytes = consumed_by_thread_bytes() - before_bytes;
         if consumed_bytes > 0 {
             attempt.state().growth.note_consumed(consumed_bytes);
         }
         Some(result)
+    }
+
+    /// Runs a poll under the [`meter`], and notes whether it has handed off work.
+    fn poll_metered<R>(
+        &self,
+        attempt: &Arc<Attempt>,
+        is_new: bool,
+        now_ns: u64,
+        poll: impl FnOnce() -> Poll<R>,
+    ) -> Poll<R> {
+        let is_due = attempt.probe.is_due();
+        let metered = self.note_poll(attempt, now_ns);
+        let ((result, has_spawned), new_children) = match attempt.task.sort {
+            Sort::Blocking => ((poll(), false), Vec::new()),
+            Sort::Async | Sort::Request => children::watch(|| handoff::watch(is_new, poll)),
+        };
+        let mut state = attempt.state();
+        let has_spawned = has_spawned || !new_children.is_empty();
+        let awaits_child = state.children.renew(new_children);
+        if result.is_pending() && !awaits_child && (is_due || has_spawned) {
+            // An idle thread takes work without a sign, and a batch exists to do such work.
+            let may_be_unseen = attempt.task.batch.is_some() && !self.options.is_simulated;
+            attempt.note_progress(&mut state, has_spawned || may_be_unseen);
+        }
+        let awaits_work = result.is_pending() && state.awaits_work;
+        drop(state);
+        metered.end(now_ns);
+        if awaits_work {
+            self.note_handoff(attempt, true, now_ns);
+        }
+        result
     }
 
     /// Records how much an attempt has allocated. `given_bytes` is the current size of its

@@ -22,7 +22,7 @@ use super::growth::Growth;
 use super::lock;
 use super::probe::Probe;
 use super::rule::{
-    GateFacts, GatedTask, HeldMemory, LITTLE_PARTS, SMALL_PARTS, Seniority, Trial, WorkEvidence,
+    GateFacts, GatedTask, HeldMemory, LITTLE_PARTS, SMALL_PARTS, Seniority, WorkEvidence,
 };
 use super::share::Share;
 use crate::queue::TaskId;
@@ -134,7 +134,8 @@ pub(super) struct AttemptState {
     kept_bytes: u64,
     /// The memory that the body of the task's response is expected to hold.
     body_bytes: u64,
-    trial: Option<Trial>,
+    /// When the attempt's trial began.
+    trial_ns: Option<u64>,
     progress: TaskProgress,
     /// Whether the attempt was let through before the need of its class was known.
     is_unforeseen: bool,
@@ -325,7 +326,7 @@ impl Attempt {
         if state.status == GateStatus::Resumed {
             return state.lacks_memory_for(need);
         }
-        self.may_grow(state, need) || (state.trial.is_none() && self.is_untried(state, need))
+        self.may_grow(state, need) || (state.trial_ns.is_none() && self.is_untried(state, need))
     }
 
     /// Whether the next poll of a started attempt is expected to take memory that the gate has not
@@ -336,7 +337,7 @@ impl Attempt {
             || state.lacks_memory_for(need)
             || (state.exchange.waits_for_sender && !self.task.is_given && !self.is_tiny(state))
             || (state.is_unforeseen
-                && state.trial.is_none()
+                && state.trial_ns.is_none()
                 && need.outside_bytes > with_tolerance(state.reserved.outside_bytes))
     }
 
@@ -373,14 +374,16 @@ impl Attempt {
             state.checked_bytes = Some(0);
         }
         state.is_unforeseen = !claim.need.is_known;
-        match claim.is_trial {
-            true => Self::begin_trial(state, now_ns),
-            false => state.trial = None,
-        }
+        state.set_trial(claim.is_trial, now_ns);
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
     }
 
     pub(super) fn note_poll(&self, state: &mut AttemptState, now_ns: u64) {
+        if matches!(state.status, GateStatus::Running | GateStatus::Resumed) {
+            state.status = GateStatus::Polled;
+        }
+        (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
+        state.began_ns.get_or_insert(now_ns);
         state.is_lively |= state.used_bytes + state.native_peak_bytes >= STEP_BYTES;
         (state.polled_ns, state.native_at_poll_bytes) = (now_ns, state.native_bytes);
     }
@@ -418,7 +421,7 @@ impl Attempt {
     /// poll that needs more.
     pub(super) fn release_to(&self, state: &mut AttemptState, own_bytes: u64) {
         state.kept_bytes = state.kept_bytes.min(own_bytes);
-        (state.reserved.outside_bytes, state.reserved.native_bytes, state.trial) = (0, 0, None);
+        (state.reserved.outside_bytes, state.reserved.native_bytes, state.trial_ns) = (0, 0, None);
         self.reserve(state, state.kept_bytes);
     }
 
@@ -431,7 +434,6 @@ impl Attempt {
     /// Measures the attempt's heap. Reports a new peak to its class at once, so that similar tasks
     /// need not wait for this attempt to end to learn of it.
     pub(super) fn measure(&self, state: &mut AttemptState, is_pending: bool, now_ns: u64) {
-        let is_first_poll = !state.has_awaited;
         self.note_upload(state, now_ns);
         if is_pending
             && !state.has_awaited
@@ -461,7 +463,7 @@ impl Attempt {
         if usage.stage_peak_bytes >= state.taught_bytes + STEP_BYTES {
             state.taught_bytes = usage.stage_peak_bytes;
             self.teach(state, None);
-            self.teach_start(state, usage.stage_peak_bytes, is_first_poll);
+            self.teach_leap(state, usage.stage_peak_bytes);
             self.teach_peak_age(state, usage.stage_peak_bytes, now_ns);
         }
         if self.probe.peak_bytes() >= state.awaited_bytes + STEP_BYTES {
@@ -522,7 +524,7 @@ impl Attempt {
             outside_bytes: state.reserved.outside_bytes,
             native_bytes: state.native_bytes.max(state.reserved.native_bytes),
             coming_native_bytes: state.reserved.native_bytes.saturating_sub(state.native_bytes),
-            trial: state.trial,
+            trial_ns: state.trial_ns,
             ..HeldMemory::default()
         };
         let is_with_client = state.exchange.waits_for_sender || state.exchange.waits_for_reader;
@@ -554,7 +556,6 @@ impl GatedTask for Arc<Attempt> {
         let is_committed =
             state.exchange.is_sending || (self.task.has_effects && state.began_ns.is_some());
         let unforeseen_bytes = if state.has_outgrown { self.unforeseen_bytes(&state) } else { 0 };
-        let first_poll_bytes = self.class.forecasts().first_poll_bytes;
         GateFacts {
             need,
             size_bytes: self.size_bytes(&state),
@@ -568,7 +569,6 @@ impl GatedTask for Arc<Attempt> {
             // The results of later items are freed only after the next item has ended.
             is_consumer: state.growth.consumed_bytes > self.limits.budget_bytes / SMALL_PARTS
                 || (is_next == Some(true) && state.began_ns.is_some()),
-            counts_as_paused: state.keeps_permits && first_poll_bytes <= need.own_bytes / 2,
             may_refuse: is_request && !is_committed && self.limits.is_counted,
             is_trial: self.is_untried(&state, need),
             seen_bytes: self.read_forecasts(&state).work.own_bytes,

@@ -106,8 +106,6 @@ pub(crate) struct Forecasts {
     pub(super) largest_input_bytes: u64,
     /// How many tasks have done their work.
     pub(super) ended: u64,
-    /// The highest heap that a task has had in its first poll.
-    pub(super) first_poll_bytes: u64,
 }
 
 impl Forecasts {

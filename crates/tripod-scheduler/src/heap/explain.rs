@@ -6,8 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tripod_memory::heap::{outside_bytes, waiting_threads};
 
-use super::forecast::with_tolerance;
-use super::rule::LITTLE_PARTS;
+use super::rule::{HEADROOM_PARTS, LITTLE_PARTS};
 use super::{Attempt, Heap, STALL_NS, lock};
 
 /// A report names at most this many of the tasks that hold memory.
@@ -60,13 +59,15 @@ impl Heap {
         }
     }
 
-    /// Warns if the heap is far beyond the budget for whatever reason, or if threads wait in the
+    /// Warns if the heap is beyond the headroom for whatever reason, or if threads wait in the
     /// allocator, which cannot log.
     pub(crate) fn log_excess(&self, now_ns: u64) {
         let Some((load, _)) = &self.budget else { return };
         let is_excess = |spare_bytes| {
             let bytes = self.total.bytes() + outside_bytes().saturating_sub(spare_bytes);
-            bytes > with_tolerance(load.limit_bytes()) || waiting_threads() > 0
+            let limit_bytes = load.limit_bytes();
+            bytes.saturating_sub(limit_bytes) > limit_bytes / HEADROOM_PARTS
+                || waiting_threads() > 0
         };
         if is_excess(0)
             && lock(&self.warnings.excess).is_due(now_ns)
@@ -90,7 +91,7 @@ impl Heap {
         let load = self.budget.as_ref().map(|(load, _)| load.now()).unwrap_or_default();
         let [limit, used, outside] =
             [load.limit_bytes, load.used_bytes, load.outside_bytes].map(mib);
-        let group = if load.waiting_threads > 0 {
+        let group = if waiting_threads() > 0 {
             "; threads wait in the allocator, since the control group of the process is nearly full"
         } else if self.lacks_room() {
             "; the process is near the memory limit of its control group"

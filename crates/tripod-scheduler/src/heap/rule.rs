@@ -19,7 +19,9 @@ use tripod_model::Priority;
 
 use consumer::Consumer;
 pub(crate) use exemption::{Awaits, BRIEF_NS, SETTLE_NS, STALL_NS, shortened};
-pub(crate) use facts::{GateFacts, GatedTask, HeapSituation, HeldMemory, Trial, WorkEvidence};
+pub(crate) use facts::{
+    GateFacts, GatedTask, HEADROOM_PARTS, HeapSituation, HeldMemory, WorkEvidence,
+};
 use lead::Lead;
 
 mod consumer;
@@ -115,8 +117,8 @@ struct ClassSums {
     with_clients_bytes: u64,
     bodies_bytes: u64,
     trials: u64,
-    /// The beginning of the first of the running trials.
-    first_trial: Trial,
+    /// When the first of the running trials began.
+    first_trial_ns: u64,
     lead: Option<Lead>,
     /// Whether a wait for one of the members was in vain, and no member has ended since.
     has_stood_still: bool,
@@ -146,9 +148,6 @@ pub(crate) struct Gate<T> {
     /// The heap outside of tasks that no forecast explains.
     foreign_bytes: u64,
     last_arrival: u64,
-    /// The latest request that started as the first of an unknown class, although the budget was
-    /// full.
-    last_trial_beyond_budget: Option<Seniority>,
     /// When a task last began or ended a wait.
     changed_ns: u64,
 }
@@ -183,7 +182,6 @@ impl<T> Default for Gate<T> {
             coming_native_bytes: 0,
             foreign_bytes: 0,
             last_arrival: 0,
-            last_trial_beyond_budget: None,
             changed_ns: 0,
         }
     }
@@ -221,7 +219,7 @@ impl<T: GatedTask> Gate<T> {
         }
         // A paused task takes no memory, so another task may have its trial.
         if let Some(hold) = self.holders.get(&key).map(|holder| holder.hold) {
-            self.update(key, task, HeldMemory { trial: None, ..hold });
+            self.update(key, task, HeldMemory { trial_ns: None, ..hold });
         }
         let had_room = candidate.claim.is_trial && self.fits(&candidate, line_bytes, at);
         self.waiters.entry(key).and_modify(|waiter| waiter.had_room = had_room);
@@ -268,13 +266,8 @@ impl<T: GatedTask> Gate<T> {
 
     fn candidate(&self, key: Seniority, at: &HeapSituation<'_>) -> Candidate {
         let waiter = &self.waiters[&key];
-        let mut claim = waiter.task.claim();
+        let claim = waiter.task.claim();
         let class = self.classes[&waiter.line.0];
-        if claim.is_trial {
-            let grown_bytes = at.load.outside_bytes.saturating_sub(class.first_trial.outside_bytes);
-            claim.need.outside_bytes =
-                claim.need.outside_bytes.max(grown_bytes.checked_div(class.trials).unwrap_or(0));
-        }
         let hold = self.holders.get(&key).map(|it| it.hold).unwrap_or_default();
         let lacking_bytes = claim.need.own_bytes.saturating_sub(hold.own_bytes)
             + claim.need.outside_bytes.saturating_sub(hold.outside_bytes);
@@ -290,19 +283,13 @@ impl<T: GatedTask> Gate<T> {
     }
 
     /// Whether the limits of its class allow a task to proceed. An unknown class starts only a few
-    /// trials at a time. The slow clients of one class get at most half of the budget. No request
-    /// may spawn more work while threads wait in the allocator.
+    /// trials at a time. The slow clients of one class get at most half of the budget.
     fn is_eligible(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
         let is_new_trial = it.claim.is_trial && !self.is_trial(it.key);
         let has_too_many_clients = it.claim.may_refuse
             && it.lacking_bytes > 0
             && self.has_too_many_clients(it.key, at.load.limit_bytes);
-        let adds_to_waiting_threads = at.load.waiting_threads > 0
-            && it.claim.may_refuse
-            && it.claim.need.outside_bytes > 0
-            && it.lacking_bytes > 0;
         !(has_too_many_clients
-            || adds_to_waiting_threads
             || self.yields_to_leader(it, at)
             || (is_new_trial && it.class.trials >= it.trials_max(at)))
     }
@@ -349,17 +336,13 @@ impl<T: GatedTask> Gate<T> {
             let needs_nothing = need.is_known && it.lacking_bytes == 0;
             return is_small && (needs_nothing || has_headroom());
         }
-        // A request of an unknown class may be the first health check, so let it run. Beyond the
-        // headroom, only one such request runs at a time.
-        let has_trial_beyond_budget =
-            self.last_trial_beyond_budget.is_some_and(|key| self.is_trial(key));
+        // A request of an unknown class may be the first health check.
         it.class.trials + it.class.held_bytes == 0
-            && (it.key.0 == Reverse(Priority::Emergency)
-                || (may_refuse && (!has_trial_beyond_budget || has_headroom())))
+            && (it.key.0 == Reverse(Priority::Emergency) || may_refuse)
     }
 
     fn is_trial(&self, key: Seniority) -> bool {
-        self.holders.get(&key).is_some_and(|it| it.hold.trial.is_some())
+        self.holders.get(&key).is_some_and(|it| it.hold.trial_ns.is_some())
     }
 
     /// Whether the candidate fits into the budget without delaying the most senior of `heads` that
@@ -432,7 +415,7 @@ impl<T: GatedTask> Gate<T> {
         let bytes = it.lacking_bytes.max(it.claim.step_bytes);
         let beyond_bytes = (self.used_bytes(it, at) + bytes).saturating_sub(at.load.limit_bytes);
         !at.is_strict
-            && beyond_bytes <= at.load.limit_bytes / facts::HEADROOM_PARTS
+            && beyond_bytes <= at.load.limit_bytes / HEADROOM_PARTS
             && self.fits_native(it, Margin::Narrow, at)
     }
 
@@ -487,7 +470,7 @@ impl<T: GatedTask> Gate<T> {
     }
 
     /// The part of the lasting heap outside of tasks that does not count for a task, so that tasks
-    /// keep a share of the budget.
+    /// keep as much room as the headroom has.
     fn discount_bytes(&self, it: &Candidate, at: &HeapSituation<'_>) -> u64 {
         if it.claim.is_request || at.is_strict {
             return 0;
@@ -509,7 +492,7 @@ impl<T: GatedTask> Gate<T> {
 impl Candidate {
     /// How many trials the task's class may have by now.
     fn trials_max(&self, at: &HeapSituation<'_>) -> u64 {
-        let age_ns = at.now_ns.saturating_sub(self.class.first_trial.began_ns);
+        let age_ns = at.now_ns.saturating_sub(self.class.first_trial_ns);
         let GateFacts { need, seen_bytes, class_bytes, .. } = self.claim;
         let own_bytes = seen_bytes.max(class_bytes / self.class.trials.max(1));
         let taken_bytes = own_bytes + need.outside_bytes + need.native_bytes;

@@ -64,8 +64,10 @@ async fn pipeline(scheduler: &TaskScheduler, producer: Producer, slow_write: Dur
 #[tokio::test(start_paused = true)]
 async fn a_slow_write_keeps_the_budget() {
     for producer in PRODUCERS {
-        let peaks = pipeline(&within(256).0, producer, 5 * SECOND).await;
-        assert!(peaks.iter().all(|mib| *mib <= 300), "{producer:?}: {peaks:?}");
+        let [before, after] = pipeline(&within(256).0, producer, 5 * SECOND).await;
+        assert!(before.max(after) <= 300, "{producer:?}: {before}, {after}");
+        // The headroom serves only until the writer is seen to free the rows of tasks.
+        assert!(after <= 270 || matches!(producer, Producer::SpawnedWork), "{producer:?}: {after}");
     }
 }
 
@@ -282,6 +284,14 @@ async fn work_that_escapes_the_budget_is_logged() {
     let task = Task::new(async { tokio::spawn(async { rows(400) }).await });
     scheduler.submit(task).unwrap().await.unwrap().unwrap();
     assert!(warnings.try_iter().any(|it| it.contains("the heap exceeds the budget")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_run_side_by_side_beside_data_that_exceeds_the_budget() {
+    let ((scheduler, _memory), peak) = (within(256), Peak::default());
+    let (_model, began) = (rows(300), Instant::now());
+    assert_eq!(peak.of(&scheduler, (0..21).map(|_| peak.task(10).kind("score"))).await, 50);
+    assert_eq!(began.elapsed(), 500 * MS);
 }
 
 #[tokio::test(start_paused = true)]

@@ -359,26 +359,73 @@ async fn small_uploads_that_pass_do_not_keep_a_large_one_waiting_in_silence() {
     assert!(large.is_finished() && large.await.unwrap().status() == 503);
 }
 
+struct Cache(Mutex<Vec<Vec<u8>>>);
+
+impl Cache {
+    fn of(mib: usize) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(Vec::from_iter((0..mib).map(|_| rows(1))))))
+    }
+
+    fn mib(&self) -> u64 {
+        self.0.lock().unwrap().len() as u64
+    }
+}
+
+impl tripod_memory::Spill for Cache {
+    fn spillable_bytes(&self) -> u64 {
+        self.mib() * MIB
+    }
+
+    fn spill(&self, wanted_bytes: u64) -> u64 {
+        self.0.lock().unwrap().drain(..wanted_bytes.div_ceil(MIB) as usize).count() as u64 * MIB
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cache_is_asked_to_shrink_if_the_container_is_full_before_the_budget() {
+    run_alone();
+    let container = Container::with_limit(320);
+    container.write("proc/meminfo", "MemTotal: 9000000 kB\nMemAvailable: 9000000 kB\n");
+    let memory = container.memory(256);
+    let (scheduler, peak) = (builder(&memory).build().unwrap(), Peak::default());
+    peak.of(&scheduler, [peak.task(32).kind("work")].into_iter()).await;
+    let cache = Cache::of(200);
+    let _registration = memory.register_spiller(&cache);
+    container.set_resident_mib(290);
+    sleep(2 * SECOND).await;
+    let _work = scheduler.submit(peak.task(32).kind("work")).unwrap();
+    sleep(MS).await;
+    memory.collect(std::time::Instant::now(), SECOND);
+    assert!((160..=170).contains(&cache.mib()), "{} MiB", cache.mib());
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_large_job_on_a_thread_does_not_close_its_route() {
+    let job = async |Path(mib)| {
+        let (done, mut is_done) = oneshot::channel();
+        let work = move || done.send(drop(rows(mib))).unwrap();
+        // The thread begins once the handler waits, and ends before the clock can advance.
+        let run = async { std::thread::spawn(work).join().unwrap() };
+        tokio::join!(biased; &mut is_done, run).0.unwrap();
+    };
+    let service = Service::of(Router::new().route("/job/{mib}", any(job))).await;
+    for path in ["/job/1"; 8].into_iter().chain(["/job/250"]) {
+        assert!(service.answers(path, SECOND).await);
+    }
+    let _cache = rows(100);
+    assert!(service.answers("/job/1", 2 * SECOND).await);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_cache_is_asked_to_shrink_for_a_request() {
-    struct Cache(Mutex<Vec<Vec<u8>>>);
-    impl tripod_memory::Spill for Cache {
-        fn spillable_bytes(&self) -> u64 {
-            self.0.lock().unwrap().len() as u64 * MIB
-        }
-
-        fn spill(&self, wanted_bytes: u64) -> u64 {
-            self.0.lock().unwrap().drain(..wanted_bytes.div_ceil(MIB) as usize).count() as u64 * MIB
-        }
-    }
     let service = Service::of(Router::new()).await;
-    let cache = Arc::new(Cache(Mutex::new(Vec::from_iter((0..300).map(|_| rows(1))))));
+    let cache = Cache::of(300);
     let _registration = service.memory.register_spiller(&cache);
     let work = service.send("/work", Body::empty());
     sleep(MS).await;
     service.memory.collect(std::time::Instant::now(), SECOND);
     assert_eq!(work.await.unwrap().status(), 200);
-    assert!((220..=226).contains(&cache.0.lock().unwrap().len()));
+    assert!((220..=226).contains(&cache.mib()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,13 +12,9 @@ use tripod_model::Priority;
 use crate::engine::cell::TaskRef;
 use crate::engine::credit::CreditSlot;
 use crate::engine::panics::catch;
-use crate::heap::{Class, Heap, SETTLE_NS, STALL_NS};
+use crate::heap::{BRIEF_NS, Class, Heap, SETTLE_NS, STALL_NS};
 use crate::queue::{WaitingLine, nanos};
 use crate::reports::error::SubmitError;
-
-/// When a request without a response is first checked, to find out when a standstill began. Later
-/// checks come each [`SETTLE_NS`].
-const FIRST_LOOK_NS: u64 = SETTLE_NS / 10;
 
 /// Watches a request until it has a response. If the watch is dropped before [`end`](Self::end),
 /// the client has left.
@@ -86,13 +82,12 @@ impl StallWatch {
         if self.lacks_timer {
             (self.lacks_timer, self.arrival_ns) = (false, self.task.shared().clock.now_ns());
             // tokio panics here if the runtime was built without timers.
-            self.next_look = catch(|| Box::pin(sleep(Duration::from_nanos(FIRST_LOOK_NS)))).ok();
+            self.next_look = catch(|| Box::pin(sleep(Duration::from_nanos(BRIEF_NS)))).ok();
         }
         while let Some(next_look) = &mut self.next_look {
             ready!(next_look.as_mut().poll(cx));
             let looked = self.look();
-            let after_ns =
-                looked.as_ref().map_or(SETTLE_NS, |ns| (*ns).clamp(FIRST_LOOK_NS, SETTLE_NS));
+            let after_ns = looked.as_ref().map_or(SETTLE_NS, |ns| (*ns).clamp(BRIEF_NS, SETTLE_NS));
             if let Some(next_look) = &mut self.next_look {
                 next_look.as_mut().reset(Instant::now() + Duration::from_nanos(after_ns));
             }

@@ -167,32 +167,23 @@ impl Attempt {
         input_bytes.saturating_mul(GUESS_FACTOR).min(self.limits.budget_bytes / 2 + STEP_BYTES)
     }
 
-    /// Reports to the class how a new peak has begun: in the first poll, or in a leap beyond the
-    /// usual need.
-    pub(super) fn teach_start(
-        &self,
-        state: &mut AttemptState,
-        peak_bytes: u64,
-        is_first_poll: bool,
-    ) {
+    /// Reports to the class if a request has leapt beyond the usual need to a new peak.
+    pub(super) fn teach_leap(&self, state: &mut AttemptState, peak_bytes: u64) {
         let size_bytes = self.size_bytes(state);
-        let has_leapt = self.change_forecasts(state, |forecasts| {
-            if is_first_poll {
-                forecasts.first_poll_bytes = forecasts.first_poll_bytes.max(peak_bytes);
-            }
-            let forecast = if state.exchange.is_sending {
-                &mut forecasts.sending
-            } else {
-                &mut forecasts.work
-            };
-            let usual_bytes = forecast.need(size_bytes).usual_bytes;
-            let has_leapt = self.may_become_outlier(state)
-                && peak_bytes >= with_tolerance(usual_bytes) + STEP_BYTES;
-            if has_leapt {
-                forecast.note_leap(size_bytes, peak_bytes);
-            }
-            has_leapt
-        });
+        let has_leapt = self.may_become_outlier(state)
+            && self.change_forecasts(state, |forecasts| {
+                let forecast = if state.exchange.is_sending {
+                    &mut forecasts.sending
+                } else {
+                    &mut forecasts.work
+                };
+                let usual_bytes = forecast.need(size_bytes).usual_bytes;
+                let has_leapt = peak_bytes >= with_tolerance(usual_bytes) + STEP_BYTES;
+                if has_leapt {
+                    forecast.note_leap(size_bytes, peak_bytes);
+                }
+                has_leapt
+            });
         state.is_outlier |= has_leapt && peak_bytes > self.limits.budget_bytes / SMALL_PARTS;
     }
 

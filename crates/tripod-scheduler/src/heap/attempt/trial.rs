@@ -10,17 +10,21 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use tripod_memory::heap::outside_bytes;
 use tripod_model::Priority;
 
 use super::{Attempt, AttemptState, Sort};
 use crate::heap::class::Forecasts;
 use crate::heap::forecast::HeapNeed;
-use crate::heap::rule::{LITTLE_PARTS, STALL_NS, Trial};
+use crate::heap::rule::{LITTLE_PARTS, STALL_NS};
 
 impl AttemptState {
     pub(in crate::heap) fn is_trial(&self) -> bool {
-        self.trial.is_some()
+        self.trial_ns.is_some()
+    }
+
+    /// Ends a trial, begins one, or goes on with the running one.
+    pub(super) fn set_trial(&mut self, is_trial: bool, now_ns: u64) {
+        self.trial_ns = is_trial.then(|| self.trial_ns.unwrap_or(now_ns));
     }
 }
 
@@ -49,7 +53,7 @@ impl Attempt {
     pub(super) fn is_untried(&self, state: &AttemptState, need: HeapNeed) -> bool {
         let is_first =
             || state.progress >= self.class.forecasts().work.tried(self.size_bytes(state));
-        (state.trial.is_some() && !need.is_known)
+        (state.is_trial() && !need.is_known)
             || (self.is_new(state, need) && (self.is_heavy(state, need) || is_first()))
     }
 
@@ -65,11 +69,6 @@ impl Attempt {
         let is_much = |bytes: u64, of_bytes| bytes.saturating_mul(members) > of_bytes / parts;
         (self.needs_trial() && is_much(need.bytes(), self.limits.budget_bytes))
             || is_much(need.native_bytes, self.limits.native_bytes)
-    }
-
-    /// Begins a trial, or goes on with the running one.
-    pub(super) fn begin_trial(state: &mut AttemptState, now_ns: u64) {
-        state.trial.get_or_insert(Trial { began_ns: now_ns, outside_bytes: outside_bytes() });
     }
 
     /// Notes a poll that the task's own wake-up has caused, and that was pending.
@@ -90,7 +89,7 @@ impl Attempt {
     /// Ends the trial of a poll, unless the attempt may still take much. A poll that was not
     /// expected to be a trial can become one here.
     pub(super) fn review_trial(&self, state: &mut AttemptState, now_ns: u64) {
-        if self.task.sort == Sort::Blocking || !(state.trial.is_some() || state.has_spawned) {
+        if self.task.sort == Sort::Blocking || !(state.is_trial() || state.has_spawned) {
             return;
         }
         let need = self.need(state);
@@ -98,12 +97,10 @@ impl Attempt {
             let tried = self.class.forecasts().work.tried(self.size_bytes(state));
             state.has_spawned && state.progress > tried && self.needs_trial()
         };
-        let may_go_on = state.trial.is_some() || self.is_new(state, need);
+        let may_go_on = state.is_trial() || self.is_new(state, need);
         let has_freed = 2 * state.used_bytes < state.taught_bytes && !state.awaits_work;
-        if may_go_on && ((self.is_heavy(state, need) && !has_freed) || awaits_untried()) {
-            Self::begin_trial(state, now_ns);
-        } else {
-            state.trial = None;
-        }
+        let is_trial =
+            may_go_on && ((self.is_heavy(state, need) && !has_freed) || awaits_untried());
+        state.set_trial(is_trial, now_ns);
     }
 }

@@ -23,8 +23,6 @@ pub(super) struct Consumer {
     /// The same figure when a task first took from the headroom without a wait; `None` while half
     /// of the budget is free.
     overdrawn_at_bytes: Option<u64>,
-    /// Whether the tasks' own heap has had room since the last wait that was in vain.
-    has_had_room: bool,
     /// The heap outside of tasks that nothing is expected to free.
     lasting_bytes: u64,
 }
@@ -36,7 +34,6 @@ impl Default for Consumer {
             pace_ns: 0,
             given_up_at_bytes: None,
             overdrawn_at_bytes: None,
-            has_had_room: true,
             lasting_bytes: 0,
         }
     }
@@ -58,7 +55,7 @@ impl Consumer {
             None => at.initial_bytes,
         };
         if at.load.used_bytes <= at.load.limit_bytes / 2 {
-            (self.has_had_room, self.overdrawn_at_bytes) = (true, None);
+            self.overdrawn_at_bytes = None;
         }
     }
 
@@ -78,7 +75,6 @@ impl Consumer {
             let pace_ns = with_tolerance(std::mem::take(&mut self.pace_ns));
             self.patience_ns = pace_ns.clamp(shortened(self.patience_ns, 1), self.patience_ns);
         }
-        self.has_had_room = false;
         self.lasting_bytes = foreign_bytes;
     }
 }
@@ -110,17 +106,11 @@ impl<T: GatedTask> Gate<T> {
     }
 
     pub(super) fn waits_for_consumer(&self, it: &Candidate, at: &HeapSituation<'_>) -> bool {
-        let Consumer { patience_ns, given_up_at_bytes, has_had_room, .. } = self.consumer;
-        // When results have filled the budget anew, a short wait lets a consumer earn patience
-        // back.
-        let is_new_backlog = has_had_room
-            && !self.paused.contains(&it.key)
-            && self.left_bytes(at) > at.load.limit_bytes / 2;
-        let wait_ns = if is_new_backlog { patience_ns.max(SETTLE_NS) } else { patience_ns };
+        let Consumer { patience_ns, given_up_at_bytes, .. } = self.consumer;
         let fallen_ns = self.lines[&self.waiters[&it.key].line].fallen_ns;
         given_up_at_bytes.is_none()
             && self.may_have_consumer(it, at)
-            && at.now_ns < self.still_since_ns(it.key).max(fallen_ns) + wait_ns
+            && at.now_ns < self.still_since_ns(it.key).max(fallen_ns) + patience_ns
     }
 
     /// Whether the program may simply collect its results, and needs only a little more than the

@@ -7,7 +7,7 @@ use crate::heap::forecast::HeapNeed;
 
 /// The *headroom* is `1 / HEADROOM_PARTS` of the budget beyond it. A request that can still be
 /// refused stays within it, and a task uses it without a long wait.
-pub(super) const HEADROOM_PARTS: u64 = 5;
+pub(crate) const HEADROOM_PARTS: u64 = 5;
 
 /// A task, as the rule sees it at the moment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,9 +30,6 @@ pub(crate) struct GateFacts {
     pub(crate) is_producer: bool,
     /// Whether the task frees the memory of other tasks.
     pub(crate) is_consumer: bool,
-    /// Whether the task would have started and would now be paused, if it had not waited for the
-    /// trials of its class.
-    pub(crate) counts_as_paused: bool,
     /// Whether the task is a request that can still be refused with a 503.
     pub(crate) may_refuse: bool,
     /// Whether the task's next poll is a [trial](super::TRIAL_NS): its need is unknown, so only a
@@ -85,17 +82,10 @@ pub(crate) struct HeldMemory {
     /// is not resident yet.
     pub(crate) native_bytes: u64,
     pub(crate) coming_native_bytes: u64,
-    pub(crate) trial: Option<Trial>,
+    /// When the task's trial began.
+    pub(crate) trial_ns: Option<u64>,
     /// Whether the task waits for its client to send or to read, which may take any time.
     pub(crate) is_with_client: bool,
-}
-
-/// The beginning of a trial.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Trial {
-    pub(crate) began_ns: u64,
-    /// The size of the heap outside of tasks at that time.
-    pub(crate) outside_bytes: u64,
 }
 
 impl HeldMemory {
@@ -134,9 +124,10 @@ impl HeapSituation<'_> {
         self.load.limit_bytes / LITTLE_PARTS
     }
 
-    /// The lasting heap outside of tasks takes at most three quarters of the budget from tasks.
+    /// The most that the lasting heap outside of tasks takes from tasks.
     pub(super) fn lasting_bytes_max(&self) -> u64 {
-        (self.load.limit_bytes - self.load.limit_bytes / 4).saturating_add(self.load.spare_bytes)
+        let Load { limit_bytes, spare_bytes, .. } = self.load;
+        (limit_bytes - limit_bytes / HEADROOM_PARTS).saturating_add(spare_bytes)
     }
 
     /// The most memory that requests may fill. The heap that existed before the first request is

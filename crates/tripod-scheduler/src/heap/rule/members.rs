@@ -74,12 +74,8 @@ impl<T: GatedTask> Gate<T> {
             self.note_move(it.key.1, at.now_ns);
         }
 
-        let has_room = self.used_bytes(&it, at) + it.lacking_bytes <= at.load.limit_bytes;
         let is_beyond = (is_exempt || self.discount_bytes(&it, at) > 0)
             && self.heap_bytes(at) + it.lacking_bytes > at.load.limit_bytes;
-        if !has_room && it.claim.is_trial && it.class.trials == 0 {
-            self.last_trial_beyond_budget = Some(it.key);
-        }
         self.join(it.key, &task);
         self.dequeue(it.key);
         RunPermission { task, claim: it.claim, is_exempt, is_beyond }
@@ -110,11 +106,11 @@ impl<T: GatedTask> Gate<T> {
         class.with_clients_bytes =
             class.with_clients_bytes - with_client(before) + with_client(hold);
         class.bodies_bytes = class.bodies_bytes - before.body_bytes + hold.body_bytes;
-        if let (0, Some(trial)) = (class.trials, hold.trial) {
-            class.first_trial = trial;
+        if let (0, Some(began_ns)) = (class.trials, hold.trial_ns) {
+            class.first_trial_ns = began_ns;
         }
-        class.trials =
-            class.trials - u64::from(before.trial.is_some()) + u64::from(hold.trial.is_some());
+        class.trials = class.trials - u64::from(before.trial_ns.is_some())
+            + u64::from(hold.trial_ns.is_some());
         self.outside_bytes = self.outside_bytes - before.outside_bytes + hold.outside_bytes;
         self.own_bytes = self.own_bytes - before.own_bytes + hold.own_bytes;
         self.native_bytes = self.native_bytes - before.native_bytes + hold.native_bytes;

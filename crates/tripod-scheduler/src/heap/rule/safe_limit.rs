@@ -72,12 +72,10 @@ impl<T: GatedTask> Gate<T> {
     }
 
     /// How much a waiter would add. That a task repeats its last step is only a guess, which may
-    /// delay the task but must not fail it. So at a standstill, a large step counts only where
-    /// waiting is known or chosen to be the remedy.
+    /// delay the task but must not fail it. So a large step counts only where waiting is
+    /// known or chosen to be the remedy.
     fn likely_bytes(&self, it: &Candidate, at: &HeapSituation<'_>) -> u64 {
-        let counts_step = at.is_strict
-            || it.claim.is_producer
-            || at.now_ns < self.still_since_ns(it.key) + STALL_NS;
+        let counts_step = at.is_strict || it.claim.is_producer;
         let step_bytes_max = if counts_step { u64::MAX } else { at.small_bytes() };
         it.usual_bytes().max(it.claim.step_bytes.min(step_bytes_max))
     }

@@ -2,22 +2,19 @@
 //! have resident. This is a plain state machine without clock or lock.
 //!
 //! If all threads waited, jobs that are half done would never free their memory. So one thread, the
-//! *leader*, may go a tenth beyond the mark. After it has waited for [`PATIENCE`], it may grow
-//! without a bound. Another thread becomes the leader when the leader has ended or has stopped
-//! growing. The job that holds the most memory goes next, since it needs the least to finish and
-//! then frees the most.
+//! *leader*, may go a tenth beyond the mark. Another thread becomes the leader when the leader has
+//! ended or has stopped growing. The job that holds the most memory goes next, since it needs the
+//! least to finish and then frees the most.
 //!
-//! Waiting is of use only if jobs end. They might not: the leader can need a lock that a waiting
-//! thread holds, or run for ever. So if no job has ended for twice `PATIENCE`, no thread waits any
-//! more until a job ends.
+//! Waiting is of use only if jobs end. They might not: the leader can need more than there is, need
+//! a lock that a waiting thread holds, or run for ever. So if no job has ended for [`PATIENCE`], no
+//! thread waits any more until a job ends.
 
 use std::time::{Duration, Instant};
 
 /// After this time, a thread is assumed to have touched the memory that it was allowed, and to have
 /// asked again if it needs more.
 pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(1);
-/// How long the leader waits before it may grow without a bound. The other jobs may be waiting for
-/// the leader, for instance on a lock.
 const PATIENCE: Duration = Duration::from_secs(20);
 const LEAD_PARTS: u64 = 10;
 /// A thread counts as running a *job* once its heap has grown by the mark (the limit on resident
@@ -49,7 +46,8 @@ pub(super) struct Job {
 
 #[derive(Debug)]
 pub(super) struct Brake {
-    leader: Option<Leader>,
+    /// The thread of the leader, and when it last asked for room.
+    leader: Option<(usize, Instant)>,
     /// The largest job other than the leader, and when that job last asked for room.
     next: Option<(Job, Instant)>,
     /// When a thread was last let through, or when `take_settled` last returned true.
@@ -57,14 +55,6 @@ pub(super) struct Brake {
     /// The start and the latest moment of the period in which threads have kept asking for room and
     /// no job has ended.
     standstill: Option<(Instant, Instant)>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Leader {
-    thread: usize,
-    /// When the leader's request last fitted. `asked` is when the leader last asked at all.
-    had_room: Instant,
-    asked: Instant,
 }
 
 impl Brake {
@@ -75,14 +65,14 @@ impl Brake {
     /// Whether `job` may grow the process to a total of `bytes`. A thread that is refused asks
     /// again soon.
     pub(super) fn lets_pass(&mut self, job: Job, bytes: u64, room: Headroom, now: Instant) -> bool {
-        self.leader.take_if(|leader| now - leader.asked >= SETTLED_AFTER);
+        self.leader.take_if(|(_, asked)| now - *asked >= SETTLED_AFTER);
         self.next
             .take_if(|(next, asked)| next.thread == job.thread || now - *asked >= SETTLED_AFTER);
         let fits_leader = bytes <= room.mark_bytes + room.mark_bytes / LEAD_PARTS;
         let passes = bytes <= room.common_bytes()
-            || self.note_standstill(now) >= 2 * PATIENCE
-            || self.passes_as_leader(job, fits_leader, now);
-        let leads = self.leader.is_some_and(|leader| leader.thread == job.thread);
+            || self.note_standstill(now) >= PATIENCE
+            || (self.leads(job, now) && fits_leader);
+        let leads = self.leader.is_some_and(|(thread, _)| thread == job.thread);
         if !leads && self.is_next(job) {
             self.next = Some((job, now));
         }
@@ -93,7 +83,7 @@ impl Brake {
     }
 
     pub(super) fn end_job(&mut self, thread: usize) {
-        self.leader.take_if(|leader| leader.thread == thread);
+        self.leader.take_if(|(leader, _)| *leader == thread);
         self.standstill = None;
     }
 
@@ -110,19 +100,14 @@ impl Brake {
         self.next.is_none_or(|(next, _)| job.held_bytes > next.held_bytes)
     }
 
-    fn passes_as_leader(&mut self, job: Job, fits: bool, now: Instant) -> bool {
-        let thread = job.thread;
-        if self.leader.is_none() && self.is_next(job) {
-            self.leader = Some(Leader { thread, had_room: now, asked: now });
+    /// Whether `job` is the leader, or becomes it now.
+    fn leads(&mut self, job: Job, now: Instant) -> bool {
+        let leads =
+            self.leader.map_or_else(|| self.is_next(job), |(thread, _)| thread == job.thread);
+        if leads {
+            self.leader = Some((job.thread, now));
         }
-        let Some(leader) = self.leader.as_mut().filter(|leader| leader.thread == thread) else {
-            return false;
-        };
-        leader.asked = now;
-        if fits {
-            leader.had_room = now;
-        }
-        fits || now - leader.had_room >= PATIENCE
+        leads
     }
 
     /// Whether no thread was let through for `SETTLED_AFTER`, so that the kernel's figure of
@@ -199,11 +184,11 @@ mod tests {
             assert!(brake.lets_pass(job(0), MARK, room, began + *tick * TICK));
             brake.lets_pass(job(1), MARK, room, began + *tick * TICK)
         };
-        assert_eq!((0..10_000).find(other_passes), Some(400));
+        assert_eq!((0..10_000).find(other_passes), Some(200));
     }
 
     #[test]
-    fn jobs_that_allocate_under_one_lock_stop_waiting_after_forty_seconds_in_all() {
+    fn jobs_that_allocate_under_one_lock_stop_waiting_after_twenty_seconds_in_all() {
         let mut brake = Brake::new();
         let room = Headroom { mark_bytes: MARK, jobs: 20 };
         let began = Instant::now();
@@ -214,7 +199,7 @@ mod tests {
                 waited += TICK;
             }
         }
-        assert_eq!(waited, 2 * PATIENCE);
+        assert_eq!(waited, PATIENCE);
     }
 
     #[test]

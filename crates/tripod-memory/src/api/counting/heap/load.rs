@@ -36,8 +36,6 @@ pub struct Load {
     /// How large the heap outside of tasks can be before it takes room from this budget; 0 for the
     /// root.
     pub spare_bytes: u64,
-    /// How many threads wait in the allocator.
-    pub waiting_threads: usize,
 }
 
 /// The heap outside of tasks, without the runtime's allowance, rounded down to whole steps.
@@ -75,12 +73,7 @@ impl HeapLoad {
         let engine = self.budget.engine();
         let limit_bytes = self.limit_bytes();
         let heaps = &engine.housekeeping.heaps;
-        let mut load = Load {
-            limit_bytes,
-            outside_bytes: outside_bytes(),
-            waiting_threads: super::waiting_threads(),
-            ..Load::default()
-        };
+        let mut load = Load { limit_bytes, outside_bytes: outside_bytes(), ..Load::default() };
         for (node, limit) in self.counted.limits() {
             let used = engine.charged_bytes(node).0.saturating_add(heaps.of_tasks(node));
             let beside = limit.saturating_sub(limit_bytes);
