@@ -292,6 +292,7 @@ fn open_attempt(
         has_effects: task.route().is_some_and(|route| route.has_effects),
         batch,
         is_extra: false,
+        is_in_place: task.caller().is_some(),
         has_deadline: task.has_deadline() || (task.is_timed_in_pauses() && task.has_timeout()),
     };
     let route = task.route().map(|route| route.name.as_str());

@@ -262,9 +262,10 @@ impl Heap {
         if awaited_work {
             self.note_handoff(attempt, false, now_ns);
         }
-        let poll = || attempt.probe.poll(|cx| attempt.account.count(|| poll(cx)));
-        let result =
-            if need.is_some() { self.poll_metered(attempt, is_new, now_ns, poll) } else { poll() };
+        let result = match need {
+            Some(_) => self.poll_metered(attempt, is_new, now_ns, poll),
+            None => attempt.poll(poll).0,
+        };
         let consumed_bytes = consumed_by_thread_bytes() - before_bytes;
         if consumed_bytes > 0 {
             attempt.state().growth.note_consumed(consumed_bytes);
@@ -278,16 +279,24 @@ impl Heap {
         attempt: &Arc<Attempt>,
         is_new: bool,
         now_ns: u64,
-        poll: impl FnOnce() -> Poll<R>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
     ) -> Poll<R> {
         let is_due = attempt.probe.is_due();
+        let mut has_used_heap = false;
+        let poll = || {
+            let result;
+            (result, has_used_heap) = attempt.poll(poll);
+            result
+        };
         let metered = self.note_poll(attempt, now_ns);
         let ((result, has_spawned), new_children) = match attempt.task.sort {
             Sort::Blocking => ((poll(), false), Vec::new()),
             Sort::Async | Sort::Request => children::watch(|| handoff::watch(is_new, poll)),
         };
         let mut state = attempt.state();
-        let has_spawned = has_spawned || !new_children.is_empty();
+        // Every spawn allocates, so without that, another thread has spawned meanwhile.
+        let has_spawned =
+            (has_spawned && (has_used_heap || !self.is_counted)) || !new_children.is_empty();
         let awaits_child = state.children.renew(new_children);
         if result.is_pending() && !awaits_child && (is_due || has_spawned) {
             // An idle thread takes work without a sign, and a batch exists to do such work.
@@ -413,10 +422,12 @@ impl Heap {
             gate.ask(attempt.seniority, attempt, given_bytes, at)
         }) else {
             // A task that only waits for trials keeps its permits. Otherwise the whole queue would
-            // move into this line, and lose the order of its tenants and forecasts.
+            // move into this line, and lose the order of its tenants and forecasts. Work in place
+            // does not, so that a shutdown sees that it has not started.
             let keeps_permits = given_bytes.is_some()
                 && attempt.task.sort == Sort::Async
                 && attempt.task.batch.is_none()
+                && !attempt.task.is_in_place
                 && gate.had_room(attempt.seniority);
             attempt.state().keeps_permits |= keeps_permits;
             self.calm.end();

@@ -11,7 +11,7 @@ mod tests;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use tripod_memory::heap::uncounted;
 
@@ -63,9 +63,6 @@ impl Guard {
         if !task.is_with_caller() && !has_started() {
             return self.poll_end(cx).map(Err);
         }
-        // A caller that starts one piece of work after the other must not keep its worker from all
-        // other work.
-        ready!(tokio::task::coop::poll_proceed(cx)).made_progress();
         Poll::Ready(Ok(()))
     }
 

@@ -299,6 +299,7 @@ impl<R> Run<R> {
             // So the first item runs alone, even without a counting allocator.
             is_extra: true,
             has_deadline: false,
+            is_in_place: false,
         }
     }
 

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use pin_project_lite::pin_project;
+use tokio::task::coop;
 use tripod_model::Priority;
 
 use crate::api::guard::Guard;
@@ -92,7 +93,8 @@ impl<F> Run<F> {
     }
 
     /// Limits [how long](Task::timeout) the work may run, counted from its start; default: no
-    /// limit.
+    /// limit. Unlike `tokio::time::timeout`, this also ends work that is ready, but that its caller
+    /// has not polled in time.
     pub fn timeout(self, timeout: Duration) -> Self {
         self.options(|task| task.timeout(timeout))
     }
@@ -148,6 +150,9 @@ impl<F: Future> Future for Run<F> {
 
     #[inline]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        // A caller that runs one piece of work after the other must not keep its worker from all
+        // other work. Each pays at its end, so that a crowd of them starts in one go.
+        drop(ready!(coop::poll_proceed(cx)));
         let mut this = self.project();
         let result = match ready!(this.stage.poll_start(cx)) {
             Ok(guard) => ready!(poll_within(guard, this.future.as_mut(), cx)),
@@ -155,6 +160,7 @@ impl<F: Future> Future for Run<F> {
         };
         this.future.set(None);
         *this.stage = Stage::Ended;
+        _ = coop::poll_proceed(cx).map(|budget| budget.made_progress());
         Poll::Ready(result)
     }
 }

@@ -12,6 +12,7 @@ use std::panic::Location;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll};
 
 use tripod_memory::heap::{HeapAccount, HeapUsage, STEP_BYTES};
 
@@ -49,6 +50,8 @@ pub(crate) struct TaskFacts {
     pub(crate) is_extra: bool,
     /// Whether the task has a time limit that a wait for trials would use up.
     pub(crate) has_deadline: bool,
+    /// Whether its caller polls the task.
+    pub(crate) is_in_place: bool,
 }
 
 /// The place of an item in its batch.
@@ -152,6 +155,10 @@ pub(super) struct AttemptState {
     pub(super) polled_ns: u64,
     /// See [`WorkEvidence::is_lively`].
     is_lively: bool,
+    /// Since when the caller of work in place has not polled it, although it was woken.
+    unpolled_ns: Option<u64>,
+    /// Whether that has lasted so long that the caller must be waiting for something else.
+    is_neglected: bool,
     /// What the class has last told the attempt, so that a poll need not lock the forecasts.
     reading: Cell<Option<need::ClassForecast>>,
     /// How long the attempt had run at the end of its last poll.
@@ -303,7 +310,11 @@ impl Attempt {
         state: &AttemptState,
         change: impl FnOnce(&mut Forecasts) -> R,
     ) -> R {
-        self.class.learn(self.size_bytes(state), |bytes| !self.is_doubtful(bytes), change)
+        self.class.learn(
+            self.size_bytes(state),
+            |bytes| self.counted_native_bytes(bytes) > 0,
+            change,
+        )
     }
 
     /// Whether the attempt needs so little memory that it does not even ask the gate.
@@ -383,9 +394,24 @@ impl Attempt {
             state.status = GateStatus::Polled;
         }
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
+        (state.unpolled_ns, state.is_neglected) = (None, false);
         state.began_ns.get_or_insert(now_ns);
         state.is_lively |= state.used_bytes + state.native_peak_bytes >= STEP_BYTES;
         (state.polled_ns, state.native_at_poll_bytes) = (now_ns, state.native_bytes);
+    }
+
+    /// Polls with the attempt's probe and account. Also returns whether the poll has used the heap.
+    pub(super) fn poll<R>(
+        &self,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
+    ) -> (Poll<R>, bool) {
+        let mut peak_bytes = 0;
+        let result = self.probe.poll(|cx| {
+            let result;
+            (result, peak_bytes) = self.account.count_with_peak(|| poll(cx));
+            result
+        });
+        (result, peak_bytes > 0)
     }
 
     pub(super) fn start(&self, state: &mut AttemptState) {
@@ -527,7 +553,9 @@ impl Attempt {
             trial_ns: state.trial_ns,
             ..HeldMemory::default()
         };
-        let is_with_client = state.exchange.waits_for_sender || state.exchange.waits_for_reader;
+        let is_with_client = state.exchange.waits_for_sender
+            || state.exchange.waits_for_reader
+            || state.is_neglected;
         // A blocking task is always tracked, because only another thread can watch it grow.
         (hold != HeldMemory::default() || self.task.sort == Sort::Blocking).then_some(HeldMemory {
             is_with_client,

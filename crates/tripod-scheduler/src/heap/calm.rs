@@ -6,10 +6,15 @@
 //! heap, with which each poll can compare at no cost. Buffers, reservations and native memory count
 //! from the next review on. Until then, only tasks start that would skip the line in any case.
 //!
+//! A task that needs less than a step takes nothing from those that wait. So a second, higher mark
+//! serves for it: the budget itself, or three quarters of the container and the machine.
+//!
 //! The atomics here synchronise no other memory, so all accesses are Relaxed.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
+
+use tripod_memory::heap::uncounted;
 
 use super::Heap;
 use super::forecast::HeapNeed;
@@ -24,7 +29,9 @@ const NO_MARK: i64 = i64::MIN;
 pub(super) struct Calm {
     /// The level at which the calm ends. It changes only under the lock of the gate.
     mark_bytes: AtomicI64,
-    /// The limit of the budget for which the mark was set.
+    /// The level up to which tiny tasks need not ask.
+    tiny_mark_bytes: AtomicI64,
+    /// The limit of the budget for which the marks were set.
     limit_bytes: AtomicU64,
     due_ns: AtomicU64,
 }
@@ -32,7 +39,8 @@ pub(super) struct Calm {
 impl Calm {
     pub(super) fn new() -> Self {
         let [limit_bytes, due_ns] = Default::default();
-        Self { mark_bytes: AtomicI64::new(NO_MARK), limit_bytes, due_ns }
+        let [mark_bytes, tiny_mark_bytes] = [NO_MARK; 2].map(AtomicI64::new);
+        Self { mark_bytes, tiny_mark_bytes, limit_bytes, due_ns }
     }
 
     /// Notes that a task waits for room.
@@ -58,17 +66,37 @@ impl Heap {
     /// Whether the heap is calm. Without a limit, it always is.
     #[inline]
     pub(crate) fn is_calm(&self) -> bool {
+        self.is_below(&self.calm.mark_bytes)
+    }
+
+    /// Whether a tiny task may start without asking.
+    #[inline]
+    pub(super) fn has_room_for_tiny(&self) -> bool {
+        self.is_below(&self.calm.tiny_mark_bytes)
+    }
+
+    /// Like [`has_room_for_tiny`](Self::has_room_for_tiny), but reviews a negative answer.
+    #[inline]
+    pub(crate) fn finds_room_for_tiny(&self, now_ns: u64) -> bool {
+        self.has_room_for_tiny() || {
+            uncounted(|| self.review_calm(now_ns));
+            self.has_room_for_tiny()
+        }
+    }
+
+    #[inline]
+    fn is_below(&self, mark_bytes: &AtomicI64) -> bool {
         let Some((load, _)) = &self.budget else { return true };
         match load.limit_bytes() {
             u64::MAX => true,
             limit_bytes => {
                 limit_bytes == self.calm.limit_bytes.load(Relaxed)
-                    && load.rough_level_bytes() < self.calm.mark_bytes.load(Relaxed)
+                    && load.rough_level_bytes() < mark_bytes.load(Relaxed)
             }
         }
     }
 
-    /// Sets the mark anew, if that is due.
+    /// Sets the marks anew, if that is due.
     pub(crate) fn review_calm(&self, now_ns: u64) {
         let is_due = self.is_limited() && now_ns >= self.calm.due_ns.load(Relaxed);
         let Some((load, _)) = self.budget.as_ref().filter(|_| is_due) else { return };
@@ -83,13 +111,17 @@ impl Heap {
         let used_bytes =
             load.used_bytes + load.outside_bytes.saturating_sub(load.spare_bytes) + outside_bytes;
         let coming_bytes = self.total.unallocated_bytes() + outside_bytes + native_bytes;
-        let in_budget = (load.limit_bytes / 2).checked_sub(used_bytes);
-        let in_container =
-            (self.native_room_bytes() / 2).checked_sub(resident_bytes + coming_bytes);
-        let room_bytes = in_budget.min(in_container).filter(|_| !gate.has_waiters());
-        self.calm.limit_bytes.store(load.limit_bytes, Relaxed);
-        self.calm.set_mark(
-            room_bytes.map_or(NO_MARK, |bytes| level_bytes.saturating_add_unsigned(bytes)),
-        );
+        let mark_bytes = |of_budget: u64, of_container: u64| {
+            let in_container = of_container.checked_sub(resident_bytes + coming_bytes);
+            let room_bytes = of_budget.checked_sub(used_bytes).min(in_container);
+            room_bytes.map_or(NO_MARK, |bytes| level_bytes.saturating_add_unsigned(bytes))
+        };
+        let (limit_bytes, native_bytes) = (load.limit_bytes, self.native_room_bytes());
+        self.calm.limit_bytes.store(limit_bytes, Relaxed);
+        self.calm.tiny_mark_bytes.store(mark_bytes(limit_bytes, native_bytes / 4 * 3), Relaxed);
+        match gate.has_waiters() {
+            true => self.calm.end(),
+            false => self.calm.set_mark(mark_bytes(limit_bytes / 2, native_bytes / 2)),
+        }
     }
 }

@@ -20,6 +20,10 @@ const ROUTES_MAX: usize = 1000;
 /// treated as having this length.
 pub(super) const BODY_BYTES_MIN: u64 = 1024;
 
+/// Once this many tasks of an unknown class have only waited, further ones are light. Their full
+/// attempts would take several times the memory of the tasks themselves.
+const CROWD: u64 = 256;
+
 /// Only tasks whose input is smaller than 2 to this power can be light.
 const LIGHT_SIZE_BITS: usize = 23;
 
@@ -109,14 +113,19 @@ pub(crate) struct Forecasts {
 }
 
 impl Forecasts {
-    /// The outlook for all inputs of the magnitude of `size_bytes`.
-    fn outlook(&self, size_bytes: u64) -> Option<LightForecast> {
-        let may_await = self.work.has_awaited(size_bytes)?;
+    /// The outlook for all inputs of the magnitude of `size_bytes`, while the class has `members`.
+    fn outlook(&self, size_bytes: u64, members: u64) -> Option<LightForecast> {
         let largest_bytes = u64::MAX.checked_shr(size_bytes.leading_zeros()).unwrap_or(0);
         let [work, sending] = [&self.work, &self.sending].map(|it| it.need(largest_bytes));
         let is_alone = work.outside_bytes.max(sending.outside_bytes) < STEP_BYTES && !work.spawns;
         let bytes = work.own_bytes.max(sending.own_bytes);
-        LightForecast::new(bytes, may_await).filter(|_| work.is_known && is_alone)
+        let may_await = if work.is_known {
+            self.work.has_awaited(size_bytes)
+        } else {
+            let is_crowd = size_bytes == 0 && members >= CROWD && self.work.has_only_waited();
+            (is_crowd && bytes < STEP_BYTES).then_some(true)
+        };
+        LightForecast::new(bytes, may_await?).filter(|_| is_alone)
     }
 }
 
@@ -162,7 +171,8 @@ impl Class {
         if matters(forecasts.native.bytes(size_bytes)) {
             outlooks.iter().for_each(|outlook| outlook.store(0, Relaxed));
         } else if let Some(outlook) = outlooks.get(magnitude(size_bytes)) {
-            outlook.store(forecasts.outlook(size_bytes).map_or(0, |it| it.0), Relaxed);
+            let new = forecasts.outlook(size_bytes, self.members.load(Relaxed));
+            outlook.store(new.map_or(0, |it| it.0), Relaxed);
         }
         result
     }

@@ -7,8 +7,9 @@
 //! bytes as an *advance*, which the gate counts as reserved.
 //!
 //! A light attempt is *promoted* to a full [`Attempt`] as soon as it surprises: it outgrows the
-//! outlook, awaits for the first time, or finds the calm gone. Only full attempts teach their
-//! class, so one attempt in each [`SAMPLE_NS`] is full from the start.
+//! outlook, or awaits for the first time. So it is when the calm is gone, unless it has begun
+//! without an advance: a full attempt would take more memory than it does. Only full attempts teach
+//! their class, so one attempt in each [`SAMPLE_NS`] is full from the start.
 
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -149,7 +150,8 @@ impl Heap {
         size_bytes: u64,
         now_ns: u64,
     ) -> bool {
-        let Some(outlook) = class.outlook(size_bytes).filter(|_| self.is_calm()) else {
+        let Some(outlook) = class.outlook(size_bytes).filter(|it| self.is_free(it.steps() > 0))
+        else {
             return false;
         };
         if class.take_sample(now_ns, SAMPLE_NS) {
@@ -166,6 +168,12 @@ impl Heap {
         light.account.get_or_init(|| HeapAccount::open(&class.total));
         light.state.store(state, Release);
         true
+    }
+
+    /// Whether an attempt may start without asking, with an advance or without one.
+    #[inline]
+    fn is_free(&self, has_advance: bool) -> bool {
+        if has_advance { self.is_calm() } else { self.has_room_for_tiny() }
     }
 
     /// All threads together have a little of the budget for advances. A strict budget gives none.
@@ -218,7 +226,9 @@ impl Heap {
         let is_covered = |outlook: LightForecast| {
             u64::from(outlook.steps()) * STEP_BYTES <= state.advance_bytes()
         };
-        let outlook = outlook.filter(|outlook| self.is_calm() && is_covered(*outlook))?;
+        let has_advance = state.advance_bytes() > 0;
+        let may_go_on = (state.has(HAS_BEGUN) && !has_advance) || self.is_free(has_advance);
+        let outlook = outlook.filter(|outlook| may_go_on && is_covered(*outlook))?;
         // Another thread may promote the attempt at any time, and has to know whether it can still
         // be kept from beginning.
         if !state.has(HAS_BEGUN) && light.state.fetch_or(HAS_BEGUN, Acquire) & ON == 0 {

@@ -41,7 +41,7 @@ impl Heap {
             self.log_standstill(since_ns, now_ns);
         }
         if now_ns >= since_ns + REVIEW_NS {
-            self.release_idle_forecasts(now_ns);
+            self.review_holders(now_ns);
         }
         let awaits = awaits();
         let mut gate = self.gate();
@@ -95,11 +95,14 @@ impl Heap {
         load.set_wanted(useless_bytes.saturating_add(lacking_bytes.max(1)));
     }
 
-    /// Releases the memory that idle tasks have reserved by forecast but not taken.
-    fn release_idle_forecasts(&self, now_ns: u64) {
+    /// Releases the memory that idle tasks have reserved by forecast but not taken, and notes the
+    /// work whose caller neglects it.
+    fn review_holders(&self, now_ns: u64) {
         let lacks_heap = self.gate().is_outside_unused(outside_bytes());
+        let is_working = self.working() > 0;
         for attempt in &self.holders() {
             let mut state = attempt.state();
+            attempt.note_neglect(&mut state, is_working, now_ns);
             attempt.release_if_idle(&mut state, lacks_heap, now_ns);
             self.report(attempt, state, None);
         }

@@ -244,8 +244,9 @@ impl<T: GatedTask> Gate<T> {
             heads.iter().find(|it| self.skips_the_line(it, at) || self.has_turn(it, &heads, at));
         // An awaited task goes first, because the task that awaits it cannot free its memory until
         // then.
-        let awaited =
-            self.first_awaited(awaits, at).filter(|it| self.fits(it, it.lacking_bytes, at));
+        let fits = |it: &Candidate| self.fits(it, it.lacking_bytes, at);
+        let awaited = self.first_awaited(awaits, at).filter(fits);
+        let awaited = awaited.or_else(|| self.caller_of_trial(awaits, at).filter(fits));
         if let Some(candidate) = awaited.or(in_turn.copied()) {
             return Some(self.grant(candidate, false, at));
         }

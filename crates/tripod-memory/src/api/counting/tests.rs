@@ -5,7 +5,7 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::heap::{HeapAccount, HeapTotal, HeapUsage};
+use super::heap::{HeapAccount, HeapTotal, HeapUsage, STEP_BYTES};
 use super::*;
 
 const ALLOCATOR: CountingAllocator = CountingAllocator::new();
@@ -117,16 +117,22 @@ fn any_size_and_alignment_is_allocated_counted_and_freed() {
 }
 
 #[test]
-fn a_resize_outside_of_tasks_keeps_contents_alignment_and_account() {
-    let account = account();
+fn a_resize_outside_of_tasks_keeps_contents_alignment_and_the_account_of_a_large_block() {
+    let (account, step) = (account(), STEP_BYTES as usize);
     for align in ALIGNMENTS {
         let mut piece = account.count(|| Piece::new(layout(10, align)));
         for size in SIZES.into_iter().chain(SIZES.into_iter().rev()) {
             piece.resize(size);
-            assert_eq!(account.usage().bytes, counted(size));
+            assert_eq!(account.usage().bytes, 0);
         }
     }
-    assert_eq!((account.usage().bytes, account.usage().peak_bytes), (0, 5000));
+    let mut piece = account.count(|| Piece::new(layout(step, 8)));
+    for size in [step + 1, 10] {
+        piece.resize(size);
+        assert_eq!(account.usage().bytes, counted(size));
+    }
+    drop(piece);
+    assert_eq!((account.usage().bytes, account.usage().peak_bytes), (0, STEP_BYTES + 1));
 }
 
 #[test]
@@ -241,9 +247,9 @@ fn the_memory_of_a_task_counts_until_any_thread_frees_it() {
     let other_total = std::sync::Arc::default();
     let other = HeapAccount::open(&other_total);
     pieces[0].resize(150);
-    assert_eq!(total.bytes(), 350);
+    assert_eq!(total.bytes(), 200);
     other.count(|| pieces[1].resize(1000));
-    assert_eq!((total.bytes(), other_total.bytes(), total.accounts()), (250, 1000, 1));
+    assert_eq!((total.bytes(), other_total.bytes(), total.accounts()), (100, 1000, 1));
     // The thread reports so few bytes only when it ends.
     std::thread::spawn(move || drop(pieces)).join().unwrap();
     assert_eq!((total.bytes(), other_total.bytes(), total.accounts()), (0, 0, 0));

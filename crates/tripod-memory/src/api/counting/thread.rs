@@ -99,10 +99,13 @@ pub(super) fn free(tag: u32, size: usize) {
 }
 
 /// Counts resized memory, and returns its tag. Memory that a task resizes becomes that task's.
+///
+/// Other code leaves a task its large blocks, but takes over small ones. A task may just have been
+/// the first to add to a list of the runtime, whose growth says nothing about that task.
 #[inline]
 pub(super) fn resize(tag: u32, old_size: usize, new_size: usize) -> u32 {
     let current = SUMS.with(|sums| sums.task_tag.get());
-    if current != UNCOUNTED || tag == UNCOUNTED {
+    if current != UNCOUNTED || tag == UNCOUNTED || block_bytes(old_size) < BATCH_BYTES {
         free(tag, old_size);
         return allocate(new_size);
     }

@@ -38,7 +38,8 @@ impl Task<()> {
         self.executor = Executor::Driver;
         self.new_task.set_in_place();
         let needs_queue = self.new_task.extra().is_some_and(Extra::needs_queue);
-        if !needs_queue && shared.admission.heap.as_ref().is_none_or(|heap| heap.is_calm()) {
+        let heap = shared.admission.heap.as_ref();
+        if !needs_queue && heap.is_none_or(|heap| heap.finds_room_for_tiny(now_ns)) {
             if self.new_task.extra().is_some() {
                 self.prepare_extra(shared)?;
             }

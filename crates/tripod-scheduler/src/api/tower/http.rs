@@ -218,6 +218,8 @@ where
                 patience.end();
                 return Ok(refusal);
             }
+            // A connection with one request after the other must not keep its worker for itself.
+            tokio::task::coop::consume_budget().await;
             let mut running = RunningRequest::new(guard, ahead, is_grpc, has_effects);
             let mut response = None;
             let served = {

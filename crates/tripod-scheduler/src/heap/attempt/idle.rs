@@ -80,6 +80,24 @@ impl Attempt {
         }
     }
 
+    /// Notes whether the caller of work in place has stopped polling it, as in a branch of
+    /// `select!`. While any task `is_working`, the caller may merely be busy with that one.
+    pub(in crate::heap) fn note_neglect(
+        &self,
+        state: &mut AttemptState,
+        is_working: bool,
+        now_ns: u64,
+    ) {
+        let is_unpolled = self.task.is_in_place
+            && self.task.sort == Sort::Async
+            && state.status == GateStatus::Running
+            && state.began_ns.is_some()
+            && self.probe.is_due();
+        state.unpolled_ns =
+            (is_unpolled && !is_working).then(|| state.unpolled_ns.unwrap_or(now_ns));
+        state.is_neglected |= state.unpolled_ns.is_some_and(|ns| now_ns >= ns + BRIEF_NS);
+    }
+
     /// Releases what an idle attempt has reserved by forecast and not taken. An async task asks
     /// again before its next poll. Other work cannot, so an item of a batch keeps all for that: it
     /// is like the others, and will end. Only the whole process shows whether handed-off work

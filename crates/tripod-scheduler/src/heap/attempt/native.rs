@@ -40,7 +40,7 @@ impl Attempt {
             }
             _ => native_bytes,
         };
-        if self.is_doubtful(bytes) && !self.class.is_half_full.load(Relaxed) { 0 } else { bytes }
+        self.counted_native_bytes(bytes)
     }
 
     /// The peak that similar attempts have had, even if it is too small to count.
@@ -48,8 +48,10 @@ impl Attempt {
         self.read_forecasts(&self.state()).native_bytes
     }
 
-    pub(super) fn is_doubtful(&self, native_bytes: u64) -> bool {
-        native_bytes < self.limits.native_bytes / STEPS_PER_ROOM * DOUBTFUL_STEPS
+    /// A forecast of native memory, unless it is doubtful while memory is plentiful.
+    pub(super) fn counted_native_bytes(&self, bytes: u64) -> u64 {
+        let is_doubtful = bytes < self.limits.native_bytes / STEPS_PER_ROOM * DOUBTFUL_STEPS;
+        if is_doubtful && !self.class.is_half_full.load(Relaxed) { 0 } else { bytes }
     }
 
     /// The attempt's native memory now and at its peak.

@@ -79,9 +79,14 @@ impl Attempt {
         state.awaits_work = is_handoff || need.hands_off;
         if !state.was_light && self.is_new(state, need) {
             let size_bytes = self.size_bytes(state);
+            // A thread that polls tasks also shows the memory of all else that it has run.
+            let outside_bytes = match before.has_handoffs() {
+                true => self.probe.peak_bytes(),
+                false => self.probe.sure_bytes(),
+            };
             self.change_forecasts(state, |Forecasts { work, .. }| {
                 work.note_tried(size_bytes, before, is_handoff);
-                work.raise_outside(size_bytes, self.probe.peak_bytes());
+                work.raise_outside(size_bytes, outside_bytes);
             });
         }
     }

@@ -72,7 +72,24 @@ impl<T: GatedTask> Gate<T> {
         at: &HeapSituation<'_>,
     ) -> Option<Candidate> {
         let key = awaits.awaited.iter().find(|key| self.waiters.contains_key(key))?;
-        Some(self.candidate(*key, at)).filter(|it| self.is_eligible(it, at))
+        let mut it = self.candidate(*key, at);
+        // A trial that awaits a task tries nothing meanwhile, and may be the parent of this one.
+        let class = self.waiters[key].line.0;
+        let awaiting = awaits.awaiting.iter().filter_map(|key| self.holders.get(key));
+        let trials = awaiting.filter(|it| it.hold.trial_ns.is_some() && it.task.class() == class);
+        it.class.trials -= trials.count() as u64;
+        self.is_eligible(&it, at).then_some(it)
+    }
+
+    /// A paused task within whose polls a trial runs. It must not wait for the end of that trial.
+    pub(super) fn caller_of_trial(
+        &self,
+        awaits: &Awaits,
+        at: &HeapSituation<'_>,
+    ) -> Option<Candidate> {
+        let trials = awaits.callers.iter().filter(|(key, _)| self.is_trial(**key));
+        let key = trials.flat_map(|(_, callers)| callers).find(|key| self.paused.contains(key))?;
+        Some(self.candidate(*key, at))
     }
 
     /// The waiter that gets the exemption now. Paused tasks come before tasks that have not

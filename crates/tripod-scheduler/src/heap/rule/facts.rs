@@ -84,7 +84,8 @@ pub(crate) struct HeldMemory {
     pub(crate) coming_native_bytes: u64,
     /// When the task's trial began.
     pub(crate) trial_ns: Option<u64>,
-    /// Whether the task waits for its client to send or to read, which may take any time.
+    /// Whether the task waits for its client to send or to read, or for its caller to poll it.
+    /// That may take any time.
     pub(crate) is_with_client: bool,
 }
 
