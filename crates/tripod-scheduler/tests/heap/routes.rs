@@ -403,7 +403,10 @@ async fn a_cache_is_asked_to_shrink_if_the_container_is_full_before_the_budget()
 async fn one_large_job_on_a_thread_does_not_close_its_route() {
     let job = async |Path(mib)| {
         let (done, mut is_done) = oneshot::channel();
-        let work = move || done.send(drop(rows(mib))).unwrap();
+        let work = move || {
+            drop(rows(mib));
+            done.send(()).unwrap();
+        };
         // The thread begins once the handler waits, and ends before the clock can advance.
         let run = async { std::thread::spawn(work).join().unwrap() };
         tokio::join!(biased; &mut is_done, run).0.unwrap();

@@ -1,6 +1,5 @@
 //! The heap of work in place.
 
-use futures_util::FutureExt;
 use tokio::task::coop::unconstrained;
 
 use super::*;
@@ -71,8 +70,8 @@ async fn a_crowd_that_has_only_waited_keeps_the_budget_once_it_allocates_or_spaw
 async fn work_does_not_wait_long_for_work_that_its_caller_has_stopped_polling() {
     let (scheduler, _memory) = within(200);
     let run = |mib| scheduler.run(Peak::default().hold(mib)).kind("job");
-    let (mut large, began) = (Box::pin(run(120)), Instant::now());
-    assert!((&mut large).now_or_never().is_none());
+    let (mut large, began) = (Box::pin(run(150)), Instant::now());
+    assert!(tokio::time::timeout(MS, &mut large).await.is_err());
     soon(run(1)).await.unwrap();
     assert!(began.elapsed() < SECOND, "{:?}", began.elapsed());
     large.await.unwrap();
