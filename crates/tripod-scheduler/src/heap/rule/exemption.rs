@@ -232,8 +232,10 @@ impl<T: GatedTask> Gate<T> {
         let beside_bytes =
             self.used_bytes(it, at).saturating_sub(exempt_task.map_or(0, |it| it.hold.bytes()));
         let lost_bytes = beside_bytes.saturating_sub(at.load.limit_bytes).min(idle_bytes);
+        // The pause of a task that holds more than it lacks ties up more memory than it saves.
+        let held_bytes = if it.claim.is_unnamed { self.waiters[&it.key].held_bytes } else { 0 };
         Patience {
-            wait_ns: STALL_NS,
+            wait_ns: if it.lacking_bytes <= held_bytes { SETTLE_NS } else { STALL_NS },
             lost_quarters: (lost_bytes / (at.load.limit_bytes / 4).max(1))
                 .try_into()
                 .unwrap_or(u32::MAX),
