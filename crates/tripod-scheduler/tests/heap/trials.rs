@@ -125,37 +125,44 @@ async fn tasks_that_await_spawned_work_start_quickly_while_memory_is_free() {
     assert!(began.elapsed() < 3150 * MS, "{:?}", began.elapsed());
 }
 
-/// Each of these ways to hand off work has to be noticed.
+#[cfg(target_os = "linux")]
+type Job = Box<dyn FnOnce() + Send>;
+
 #[tokio::test]
 #[cfg(target_os = "linux")]
-async fn a_second_task_waits_while_the_first_awaits_work_on_another_thread() {
-    type Job = Box<dyn FnOnce() + Send>;
-    let in_pool: fn(Job) = |job| drop(tokio::task::spawn_blocking(job));
-    let in_thread: fn(Job) = |job| drop(std::thread::spawn(job));
+async fn a_second_task_waits_while_the_first_awaits_a_thread() {
+    a_second_task_waits_for_the_handoff(|job| drop(std::thread::spawn(job))).await;
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn a_second_task_waits_while_the_first_awaits_the_blocking_pool() {
+    a_second_task_waits_for_the_handoff(|job| drop(tokio::task::spawn_blocking(job))).await;
+}
+
+#[cfg(target_os = "linux")]
+async fn a_second_task_waits_for_the_handoff(hand_off: fn(Job)) {
     // A thread that ends can hide one that begins, so no thread may have ended before.
-    let ways = [in_thread, in_pool];
     if tripod_testing::has_run_alone() {
         return;
     }
     tokio::time::pause();
-    for hand_off in ways {
-        let (scheduler, _memory) = within(256);
-        let gate = Arc::new(tokio::sync::RwLock::new(()));
-        let (closed, jobs) = (gate.write().await, Arc::new(AtomicUsize::new(0)));
-        let submit = |_| {
-            let (gate, jobs) = (Arc::clone(&gate), Arc::clone(&jobs));
-            let task = Task::new(async move {
-                let (done, is_done) = oneshot::channel();
-                jobs.fetch_add(1, Ordering::SeqCst);
-                hand_off(Box::new(move || drop((gate.blocking_read(), done.send(())))));
-                is_done.await.unwrap();
-            });
-            scheduler.submit(task.kind("file")).unwrap()
-        };
-        let tasks = [0, 1, 2].map(submit);
-        settle().await;
-        assert_eq!(jobs.load(Ordering::SeqCst), 1);
-        drop(closed);
-        assert!(join_all(tasks).await.iter().all(Result::is_ok));
-    }
+    let (scheduler, _memory) = within(256);
+    let gate = Arc::new(tokio::sync::RwLock::new(()));
+    let (closed, jobs) = (gate.write().await, Arc::new(AtomicUsize::new(0)));
+    let submit = |_| {
+        let (gate, jobs) = (Arc::clone(&gate), Arc::clone(&jobs));
+        let task = Task::new(async move {
+            let (done, is_done) = oneshot::channel();
+            jobs.fetch_add(1, Ordering::SeqCst);
+            hand_off(Box::new(move || drop((gate.blocking_read(), done.send(())))));
+            is_done.await.unwrap();
+        });
+        scheduler.submit(task.kind("file")).unwrap()
+    };
+    let tasks = [0, 1, 2].map(submit);
+    settle().await;
+    assert_eq!(jobs.load(Ordering::SeqCst), 1);
+    drop(closed);
+    assert!(join_all(tasks).await.iter().all(Result::is_ok));
 }
