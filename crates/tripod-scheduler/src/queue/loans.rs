@@ -8,10 +8,13 @@
 //! Freeing the permits for any task would be simpler, but parents that wake up together would then
 //! exceed the limits.
 //!
-//! A compute task never lends its thread, because the pool is not ours and cannot grow.
+//! A compute task never lends its thread, because the pool is not ours and cannot grow. A borrower
+//! never counts for an emergency slot, because that would free the permit of its lender for others.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
+
+use tripod_model::Priority;
 
 use super::cold_fields::{CancelScope, ThrottleCause};
 use super::limiter::{Limit, LimiterIds};
@@ -25,6 +28,9 @@ use crate::queue::lifecycle::{LifecycleEvent, LifecycleState};
 /// permit itself when it awaits another task.
 const DEPTH_MAX: u32 = 32;
 
+/// The priority with which every borrower is counted.
+const OF_BORROWER: Priority = Priority::Normal;
+
 /// A permit that a task needs to run, and that no other task can use meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Permit {
@@ -36,6 +42,8 @@ pub(super) enum Permit {
 
 impl Permit {
     const ALL: [Self; 4] = [Self::Place, Self::Thread, Self::Kind, Self::Key];
+    /// Those that [`Permits`] counts.
+    pub(super) const COUNTED: [Self; 2] = [Self::Place, Self::Thread];
 }
 
 /// Which tasks await which, and which tasks have lent permits to which.
@@ -73,6 +81,10 @@ impl Loans {
 
     pub(super) fn is_awaited(&self, id: TaskId) -> bool {
         self.awaiters.contains_key(&id)
+    }
+
+    pub(super) fn has_borrowed(&self, id: TaskId, permit: Permit) -> bool {
+        self.borrowed.get(&id).is_some_and(|loans| loans.iter().any(|loan| loan.1 == permit))
     }
 
     fn add_await(&mut self, awaiter: TaskId, awaited: TaskId) {
@@ -317,6 +329,7 @@ impl<P: Copy> Queue<P> {
         self.executors[self.slots[slot].executor as usize].ready.take_out(&mut self.slots, slot);
         if self.slots[slot].cold.is_none() || self.may_start(now, slot, effects) {
             let start = self.start(now, slot, false);
+            self.recount_borrowed(slot, start.priority, OF_BORROWER);
             effects.push(TaskEffect::Start { start, executor: self.slots[slot].executor });
             return true;
         }
@@ -325,17 +338,39 @@ impl<P: Copy> Queue<P> {
     }
 
     /// The count of the places, or of the threads of a task's executor.
-    pub(super) fn permits_mut(&mut self, slot: u32, permit: Permit) -> &mut Permits {
+    fn permits_mut(&mut self, slot: u32, permit: Permit) -> &mut Permits {
         match permit {
             Permit::Thread => &mut self.executors[self.slots[slot].executor as usize].threads,
             _ => &mut self.places,
         }
     }
 
+    /// Counts the place or the thread of a running task for another priority, unless it is lent.
+    pub(super) fn recount(&mut self, slot: u32, permit: Permit, from: Priority, to: Priority) {
+        if Permit::COUNTED.contains(&permit) && self.borrower(slot, permit).is_none() {
+            let permits = self.permits_mut(slot, permit);
+            permits.leave(from);
+            permits.enter(to);
+        }
+    }
+
+    fn recount_borrowed(&mut self, slot: u32, from: Priority, to: Priority) {
+        for permit in Permit::COUNTED {
+            if self.loans.has_borrowed(self.slots.id(slot), permit) {
+                self.recount(slot, permit, from, to);
+            }
+        }
+    }
+
+    fn counted_priority(&self, slot: u32, permit: Permit) -> Priority {
+        let has_borrowed = self.loans.has_borrowed(self.slots.id(slot), permit);
+        if has_borrowed { OF_BORROWER } else { self.slots[slot].priority }
+    }
+
     /// Takes a permit from a running task.
     fn give(&mut self, lender: TaskId, permit: Permit) {
         let Some(slot) = self.slots.find(lender) else { return };
-        let priority = self.slots[slot].priority;
+        let priority = self.counted_priority(slot, permit);
         let LimiterIds { kind, key } = self.slots[slot].limiter_ids();
         match permit {
             Permit::Place | Permit::Thread => self.permits_mut(slot, permit).lend(priority),
@@ -347,7 +382,7 @@ impl<P: Copy> Queue<P> {
     /// Returns a permit to a running task.
     fn take_back(&mut self, lender: TaskId, permit: Permit) {
         let Some(slot) = self.slots.find(lender) else { return };
-        let priority = self.slots[slot].priority;
+        let priority = self.counted_priority(slot, permit);
         let LimiterIds { kind, key } = self.slots[slot].limiter_ids();
         match permit {
             Permit::Place | Permit::Thread => self.permits_mut(slot, permit).take_back(priority),
@@ -377,17 +412,22 @@ impl<P: Copy> Queue<P> {
     #[inline]
     pub(super) fn settle_loans(&mut self, slot: u32) {
         if !self.loans.is_empty() {
-            self.settle_loans_of(self.slots.id(slot));
+            self.settle_loans_of(slot);
         }
     }
 
     #[cold]
-    fn settle_loans_of(&mut self, id: TaskId) {
+    fn settle_loans_of(&mut self, slot: u32) {
+        let id = self.slots.id(slot);
+        self.recount_borrowed(slot, OF_BORROWER, self.slots[slot].priority);
         self.give_back(id);
         for permit in Permit::ALL {
             if let Some(borrower) = self.loans.borrowers.remove(&(id, permit)) {
                 if let Some(borrowed) = self.loans.borrowed.get_mut(&borrower) {
                     borrowed.retain(|loan| *loan != (id, permit));
+                }
+                if let Some(other) = self.slots.find(borrower) {
+                    self.recount(other, permit, OF_BORROWER, self.slots[other].priority);
                 }
                 self.take_back(id, permit);
             }

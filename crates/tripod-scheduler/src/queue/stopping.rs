@@ -387,11 +387,9 @@ impl<P: Copy> Queue<P> {
         let state = self.slots[slot].state;
         let earlier = self.slots[slot].priority;
         if !state.is_waiting() {
-            for permit in [Permit::Place, Permit::Thread] {
-                if self.borrower(slot, permit).is_none() {
-                    let permits = self.permits_mut(slot, permit);
-                    permits.leave(earlier);
-                    permits.enter(priority);
+            for permit in Permit::COUNTED {
+                if !self.loans.has_borrowed(self.slots.id(slot), permit) {
+                    self.recount(slot, permit, earlier, priority);
                 }
             }
             self.slots[slot].priority = priority;

@@ -89,6 +89,25 @@ fn an_emergency_lends_its_reserved_slot_and_no_other_gets_it() {
 }
 
 #[test]
+fn an_emergency_that_borrows_does_not_free_the_place_of_its_lender() {
+    check(
+        Rules { emergency_slots: 1, ..rules(1) },
+        [
+            (Submit("parent", Normal.into()), ""),
+            (Start(9), "parent"),
+            (Submit("alarm", Emergency.into()), ""),
+            (Submit("other", Normal.into()), ""),
+            (Await("parent", "alarm"), "start alarm"),
+            (Start(9), ""),
+            (Finish("alarm"), ""),
+            (Start(9), ""),
+            (Finish("parent"), ""),
+            (Start(9), "other"),
+        ],
+    );
+}
+
+#[test]
 fn a_kind_and_a_key_of_both_are_lent_too() {
     let mut bench = Bench::new(rules(9));
     let kind = bench.queue.add_kind();

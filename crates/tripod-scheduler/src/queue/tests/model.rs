@@ -510,7 +510,9 @@ impl Model {
         let slots = match is_emergency(task) || self.lenders(number, permit).any(is_emergency) {
             true => self.rules.emergency_slots,
             false => {
-                let emergencies = holders.clone().filter(|it| is_emergency(it)).count();
+                let is_owner = |it: &Task| !self.queue.loans.has_borrowed(it.id, permit);
+                let emergencies =
+                    holders.clone().filter(|it| is_emergency(it) && is_owner(it)).count();
                 self.rules.emergency_slots.min(emergencies as u32)
             }
         };
