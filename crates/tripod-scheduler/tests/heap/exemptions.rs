@@ -370,3 +370,15 @@ async fn tasks_that_are_resumed_together_heed_what_the_first_of_them_needs() {
     };
     assert_eq!(tokio::join!(peak.of(&scheduler, tasks), fill).0, 8 + 2 * 100);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_holds_more_than_it_lacks_has_only_a_short_pause() {
+    let ((scheduler, _memory), gate) = (within(64), Gate::new());
+    let _idle = scheduler.submit(holding(40, &gate)).unwrap();
+    let growing = async {
+        let _rows = (rows(50), sleep(MS).await, rows(1));
+    };
+    let began = Instant::now();
+    soon(scheduler.submit(growing).unwrap()).await.unwrap();
+    assert!((SECOND..2 * SECOND).contains(&began.elapsed()), "{:?}", began.elapsed());
+}
