@@ -105,6 +105,9 @@ impl Admission {
             if light::start(heap, task, start.priority, now_ns) {
                 return true;
             }
+            if uncounted(|| defer(engine, heap, start, task)) {
+                return false;
+            }
             uncounted(|| task.task_heap_or_new());
         }
         let Some(holdings) = task.holdings() else { return true };
@@ -217,6 +220,7 @@ impl Admission {
                 review.started.iter().for_each(|it| queue.got_heap(now, it.task.id));
             });
         }
+        recall(engine, &review.recalled);
         review.woken.iter().for_each(|attempt| engine.resume(attempt));
         if let Some((attempt, needed_bytes)) = review.hopeless {
             fail_at_safe_limit(engine, &attempt, needed_bytes);
@@ -226,6 +230,8 @@ impl Admission {
 
     fn awaits(&self, engine: &impl AdmissionHost) -> Awaits {
         let (awaiting, awaited) = engine.read_queue(|queue| queue.awaits());
+        // An awaited task may go first, so the gate has to know it.
+        recall(engine, &awaited);
         let seniority = |id: TaskId| Some(engine.task(id)?.holdings()?.attempt()?.seniority);
         let callers_of = |id: &TaskId| {
             let next = |id: &TaskId| engine.task(*id)?.caller();
@@ -297,6 +303,56 @@ fn open_attempt(
     };
     let route = task.route().map(|route| route.name.as_str());
     heap.open(identity, priority, class.flatten(), route, account, now_ns)
+}
+
+/// Gives a task back to the queue without an attempt, if it belongs in a backlog. A task goes there
+/// only once, so it keeps its turn when it is recalled.
+fn defer<E: AdmissionHost>(
+    engine: &E,
+    heap: &Heap,
+    start: &TaskStart<E::Payload>,
+    task: &E::Task,
+) -> bool {
+    let is_special = |it: &Holdings| {
+        it.batch_place().is_some() || it.reserved_bytes() > 0 || it.attempt().is_some()
+    };
+    if start.memory_bytes > 0
+        || task.route().is_some()
+        || task.light().was_deferred()
+        || task.holdings().is_some_and(is_special)
+    {
+        return false;
+    }
+    let size_bytes = task.input_bytes().unwrap_or(0);
+    let class = task.light_class(start.priority);
+    let Some(backlog) = class.and_then(|it| heap.find_backlog(it, size_bytes, start.priority))
+    else {
+        return false;
+    };
+    task.light().note_deferred();
+    if task.caller().is_some() {
+        // That also makes room for the waker of the caller.
+        task.task_heap_or_new();
+    }
+    let is_back =
+        engine.change_queue(|queue, now, effects| queue.return_for_heap(now, start.id, effects));
+    if is_back {
+        heap.defer(backlog, start.id);
+    }
+    is_back
+}
+
+/// Lets those of the tasks start anew that wait in a backlog.
+fn recall(engine: &impl AdmissionHost, ids: &[TaskId]) {
+    let is_deferred = |id: &&TaskId| {
+        engine.task(**id).is_some_and(|task| {
+            task.light().was_deferred() && task.holdings().and_then(Holdings::attempt).is_none()
+        })
+    };
+    let ids = Vec::from_iter(ids.iter().filter(is_deferred));
+    if !ids.is_empty() {
+        engine.change_queue(|queue, now, _| ids.iter().for_each(|id| queue.got_heap(now, **id)));
+    }
 }
 
 /// Gives a task whose heap has no room back to the queue; false if it has to start after all.

@@ -12,6 +12,7 @@
 //! library.
 
 mod attempt;
+mod backlog;
 mod calm;
 mod children;
 mod class;
@@ -88,6 +89,8 @@ pub(crate) struct Heap {
     places: Mutex<HashMap<Source, Arc<Class>>>,
     budget: Option<(HeapLoad, Mutex<GroupRoom>)>,
     gate: Mutex<Gate<Arc<Attempt>>>,
+    /// Lock order: first these, then the gate.
+    backlogs: Mutex<backlog::Backlogs>,
     /// Notified when a [review](Self::review) may be able to start or resume a task.
     pub(crate) changed: Notify,
     arrivals: AtomicU64,
@@ -133,6 +136,7 @@ impl Heap {
             total,
             places: Mutex::default(),
             gate: Mutex::default(),
+            backlogs: Mutex::default(),
             changed: Notify::new(),
             arrivals: AtomicU64::new(0),
             initial_bytes: AtomicU64::new(u64::MAX),

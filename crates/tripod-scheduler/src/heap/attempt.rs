@@ -140,6 +140,8 @@ pub(super) struct AttemptState {
     /// When the attempt's trial began.
     trial_ns: Option<u64>,
     progress: TaskProgress,
+    /// The number of the current or last poll.
+    polls: u64,
     /// Whether the attempt was let through before the need of its class was known.
     is_unforeseen: bool,
     /// Whether the last poll was seen to be a [handoff](super::handoff).
@@ -396,6 +398,7 @@ impl Attempt {
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
         (state.unpolled_ns, state.is_neglected) = (None, false);
         state.began_ns.get_or_insert(now_ns);
+        state.polls += 1;
         state.is_lively |= state.used_bytes + state.native_peak_bytes >= STEP_BYTES;
         (state.polled_ns, state.native_at_poll_bytes) = (now_ns, state.native_bytes);
     }
@@ -567,7 +570,7 @@ impl Attempt {
 
 impl GatedTask for Arc<Attempt> {
     fn class(&self) -> usize {
-        Arc::as_ptr(&self.class).addr()
+        self.class.id()
     }
 
     fn claim(&self) -> GateFacts {

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tripod_memory::heap::{HeapTotal, STEP_BYTES};
 use tripod_model::Priority;
 
-use super::forecast::{Forecast, NativeForecast, RunTime};
+use super::forecast::{Forecast, NativeForecast, RunTime, TaskProgress};
 use super::lock;
 
 /// A kind has at most this many routes. Further routes share the forecast of the kind.
@@ -20,9 +20,10 @@ const ROUTES_MAX: usize = 1000;
 /// treated as having this length.
 pub(super) const BODY_BYTES_MIN: u64 = 1024;
 
-/// Once this many tasks of an unknown class have only waited, further ones are light. Their full
-/// attempts would take several times the memory of the tasks themselves.
-const CROWD: u64 = 256;
+/// Full attempts take several times the memory of small tasks. So once this many tasks of an
+/// unknown class have only waited, further ones are light. Behind this many that wait for room,
+/// further ones stay in a [backlog](super::backlog).
+pub(super) const CROWD: u64 = 256;
 
 /// Only tasks whose input is smaller than 2 to this power can be light.
 const LIGHT_SIZE_BITS: usize = 23;
@@ -110,9 +111,43 @@ pub(crate) struct Forecasts {
     pub(super) largest_input_bytes: u64,
     /// How many tasks have done their work.
     pub(super) ended: u64,
+    /// The number of the poll in which a task was last seen to grow or to hand off work, and how
+    /// many tasks have yet to pass that poll without doing so. See [`note_wait`](Self::note_wait).
+    growing_poll: u64,
+    missing_witnesses: u64,
+    /// Whether a task was seen to hand off work while the class was unknown.
+    hands_off: bool,
 }
 
 impl Forecasts {
+    pub(super) fn note_handoff(&mut self, poll: u64) {
+        self.hands_off = true;
+        self.note_growth(poll, true);
+    }
+
+    /// Notes that a task has grown in a poll. While witnesses are missing, only growth that
+    /// `is_typical` starts their count anew.
+    pub(super) fn note_growth(&mut self, poll: u64, is_typical: bool) {
+        if is_typical || self.missing_witnesses == 0 {
+            (self.growing_poll, self.missing_witnesses) = (poll, CROWD);
+        }
+    }
+
+    /// Notes that a task has only waited in a poll.
+    ///
+    /// Handoffs and native memory show only in figures of the whole process, so a task may have got
+    /// the blame for other threads. Ends would correct that, but the tasks of some classes never
+    /// end. So it is also corrected once a crowd has passed the same poll without any growth.
+    pub(super) fn note_wait(&mut self, poll: u64) {
+        if poll == self.growing_poll && self.missing_witnesses > 0 {
+            self.missing_witnesses -= 1;
+            if self.missing_witnesses == 0 && self.ended == 0 {
+                (self.native, self.hands_off) = Default::default();
+                self.work.forget_outside();
+            }
+        }
+    }
+
     /// The outlook for all inputs of the magnitude of `size_bytes`, while the class has `members`.
     fn outlook(&self, size_bytes: u64, members: u64) -> Option<LightForecast> {
         let largest_bytes = u64::MAX.checked_shr(size_bytes.leading_zeros()).unwrap_or(0);
@@ -122,7 +157,8 @@ impl Forecasts {
         let may_await = if work.is_known {
             self.work.has_awaited(size_bytes)
         } else {
-            let is_crowd = size_bytes == 0 && members >= CROWD && self.work.has_only_waited();
+            let only_waits = !self.hands_off && self.work.tried(0) > TaskProgress::default();
+            let is_crowd = size_bytes == 0 && members >= CROWD && only_waits;
             (is_crowd && bytes < STEP_BYTES).then_some(true)
         };
         LightForecast::new(bytes, may_await?).filter(|_| is_alone)
@@ -150,6 +186,11 @@ impl Class {
             #[cfg(feature = "tower")]
             overload: Mutex::default(),
         })
+    }
+
+    /// What identifies the class for the gate.
+    pub(super) fn id(&self) -> usize {
+        std::ptr::from_ref(self).addr()
     }
 
     pub(crate) fn forecasts(&self) -> MutexGuard<'_, Forecasts> {

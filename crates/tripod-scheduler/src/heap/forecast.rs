@@ -113,8 +113,6 @@ struct MagnitudeForecast {
     tried: TaskProgress,
     /// While the need is unknown: the most heap that handed-off work has taken.
     tried_outside: f64,
-    /// While the need is unknown: whether any task has handed off work.
-    has_tried_handoff: bool,
 }
 
 #[derive(Debug, Default)]
@@ -255,6 +253,11 @@ impl Forecast {
         entry.tried_outside = entry.tried_outside.max(bytes as f64 / size_bytes.max(1) as f64);
     }
 
+    /// Forgets all that [`raise_outside`](Self::raise_outside) has learned.
+    pub(super) fn forget_outside(&mut self) {
+        self.0.values_mut().for_each(|entry| entry.tried_outside = 0.0);
+    }
+
     /// Whether a task with an input of this magnitude has ended after it had awaited something;
     /// `None` if none has ended at all.
     pub(super) fn has_awaited(&self, size_bytes: u64) -> Option<bool> {
@@ -269,18 +272,11 @@ impl Forecast {
             .map_or_else(TaskProgress::default, |entry| entry.tried)
     }
 
-    /// Whether tasks without an input size have been polled, and none has handed off work.
-    pub(super) fn has_only_waited(&self) -> bool {
-        self.0.get(&None).is_some_and(|it| it.tried.polls > 0 && !it.has_tried_handoff)
-    }
-
     /// Notes that a task was polled at the step `at`. A handoff is complete only when its task is
     /// woken, and other tasks may reach that handoff in any of their polls. So a handoff sets
     /// `tried` back to the first poll after the previous handoff.
     pub(super) fn note_tried(&mut self, size_bytes: u64, at: TaskProgress, is_handoff: bool) {
-        let MagnitudeForecast { tried, has_tried_handoff, .. } =
-            self.0.entry(size_bytes.checked_ilog2()).or_default();
-        *has_tried_handoff |= is_handoff;
+        let tried = &mut self.0.entry(size_bytes.checked_ilog2()).or_default().tried;
         if !is_handoff {
             *tried = at.next(false).max(*tried);
         } else if tried.handoffs <= at.handoffs {

@@ -36,6 +36,8 @@ const WAITS_FOR_SENDER: u32 = 1 << 2;
 const IS_SENDING: u32 = 1 << 3;
 const IS_WHOLE: u32 = 1 << 4;
 const HAS_BEGUN: u32 = 1 << 5;
+/// The task has waited in a [backlog](super::backlog). This bit does not need `ON`.
+const WAS_DEFERRED: u32 = 1 << 6;
 const SHARD_SHIFT: u32 = 8;
 const STEPS_SHIFT: u32 = 16;
 
@@ -88,6 +90,14 @@ impl Light {
     #[inline]
     pub(crate) fn is_unused(&self) -> bool {
         self.account.get().is_none()
+    }
+
+    pub(crate) fn was_deferred(&self) -> bool {
+        LightState(self.state.load(Relaxed)).has(WAS_DEFERRED)
+    }
+
+    pub(crate) fn note_deferred(&self) {
+        self.set(WAS_DEFERRED, true);
     }
 
     /// The heap of the attempt that is or was light.

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tripod_memory::heap::outside_bytes;
 
 use super::{Attempt, Awaits, Heap, SETTLE_NS, STALL_NS};
+use crate::queue::TaskId;
 
 /// The shortest interval between two reviews. Reviews are periodic, because nothing announces that
 /// memory was freed outside of a task. The interval is an eighth of the time for which nothing has
@@ -16,6 +17,8 @@ const REVIEW_NS: u64 = 10_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct Review {
     pub(crate) started: Vec<Arc<Attempt>>,
+    /// The tasks that leave a [backlog](super::backlog).
+    pub(crate) recalled: Vec<TaskId>,
     /// The paused tasks that have to be woken.
     pub(crate) woken: Vec<Arc<Attempt>>,
     /// A task that has to fail, because the container or the machine cannot hold the bytes that it
@@ -28,6 +31,13 @@ impl Heap {
     /// Checks which of the tasks that wait for room for their heap may start or continue now, and
     /// grants them their memory.
     pub(crate) fn review(&self, awaits: impl FnOnce() -> Awaits, now_ns: u64) -> Review {
+        let review = self.review_lines(awaits, now_ns);
+        let (recalled, has_more) = self.recall();
+        let next_ns = if has_more { Some(now_ns + REVIEW_NS) } else { review.next_ns };
+        Review { recalled, next_ns, ..review }
+    }
+
+    fn review_lines(&self, awaits: impl FnOnce() -> Awaits, now_ns: u64) -> Review {
         let mut review = Review::default();
         self.read_meter(now_ns);
         let first_wait = self.first_wait(now_ns);

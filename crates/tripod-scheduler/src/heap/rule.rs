@@ -55,7 +55,12 @@ pub(crate) type Seniority = (Reverse<Priority>, u64);
 
 /// Identifies a line of waiting tasks by their class and the binary logarithm of their input size,
 /// and by whether they are outliers.
-type LineId = (usize, Option<u32>, bool);
+pub(crate) type LineId = (usize, Option<u32>, bool);
+
+/// The line of a task that is no outlier.
+pub(super) fn line_of(class: usize, size_bytes: u64) -> LineId {
+    (class, size_bytes.checked_ilog2(), false)
+}
 
 /// The permission for a task to start or continue. The caller reserves the task's need, and then
 /// [reports](Gate::update) how much the task holds.

@@ -10,6 +10,7 @@ mod support;
 #[path = "../it/container.rs"]
 mod container;
 
+mod backlog;
 mod batches;
 #[cfg(feature = "tower")]
 mod default_service;

@@ -29,15 +29,17 @@ impl Attempt {
         }
     }
 
-    fn is_near_forecast(&self, state: &AttemptState, bytes: u64) -> bool {
+    pub(super) fn is_near_forecast(&self, state: &AttemptState, bytes: u64) -> bool {
         let reading = self.read_forecasts(state);
         2 * bytes >= reading.work.bytes().max(reading.native_bytes)
     }
 
     /// Tells the class how long its tasks take to reach their peak, if `bytes` is such a peak.
     pub(super) fn teach_peak_age(&self, state: &AttemptState, bytes: u64, now_ns: u64) {
-        if self.is_near_forecast(state, bytes) {
-            let forecasts = &mut *self.class.forecasts();
+        let is_peak = self.is_near_forecast(state, bytes);
+        let forecasts = &mut *self.class.forecasts();
+        forecasts.note_growth(state.polls, is_peak && self.counted_native_bytes(bytes) > 0);
+        if is_peak {
             let age_ns = self.waited_ns(state, now_ns) as f64;
             (forecasts.peak_age_ns, forecasts.misses) = (faded(forecasts.peak_age_ns, age_ns), 0);
         }

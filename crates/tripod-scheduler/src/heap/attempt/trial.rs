@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use tripod_model::Priority;
 
 use super::{Attempt, AttemptState, Sort};
-use crate::heap::class::Forecasts;
 use crate::heap::forecast::HeapNeed;
 use crate::heap::rule::{LITTLE_PARTS, STALL_NS};
 
@@ -84,9 +83,13 @@ impl Attempt {
                 true => self.probe.peak_bytes(),
                 false => self.probe.sure_bytes(),
             };
-            self.change_forecasts(state, |Forecasts { work, .. }| {
-                work.note_tried(size_bytes, before, is_handoff);
-                work.raise_outside(size_bytes, outside_bytes);
+            self.change_forecasts(state, |forecasts| {
+                forecasts.work.note_tried(size_bytes, before, is_handoff);
+                forecasts.work.raise_outside(size_bytes, outside_bytes);
+                match is_handoff {
+                    true => forecasts.note_handoff(state.polls),
+                    false => forecasts.note_wait(state.polls),
+                }
             });
         }
     }
@@ -103,9 +106,10 @@ impl Attempt {
             state.has_spawned && state.progress > tried && self.needs_trial()
         };
         let may_go_on = state.is_trial() || self.is_new(state, need);
-        let has_freed = 2 * state.used_bytes < state.taught_bytes && !state.awaits_work;
+        let holds_much = state.awaits_work
+            || self.is_near_forecast(state, state.used_bytes + state.native_bytes);
         let is_trial =
-            may_go_on && ((self.is_heavy(state, need) && !has_freed) || awaits_untried());
+            may_go_on && ((self.is_heavy(state, need) && holds_much) || awaits_untried());
         state.set_trial(is_trial, now_ns);
     }
 }

@@ -6,7 +6,8 @@ use std::cmp::Reverse;
 use tripod_memory::heap::STEP_BYTES;
 
 use super::{
-    Candidate, Gate, GatedTask, HeapSituation, HeldMemory, Holder, RunPermission, Seniority, Waiter,
+    Candidate, Gate, GatedTask, HeapSituation, HeldMemory, Holder, LineId, RunPermission,
+    Seniority, Waiter,
 };
 
 impl<T: GatedTask> Gate<T> {
@@ -203,6 +204,14 @@ impl<T: GatedTask> Gate<T> {
     /// Whether a waiter fitted when it arrived, and waits only for the trials of its class.
     pub(crate) fn had_room(&self, key: Seniority) -> bool {
         self.waiters.get(&key).is_some_and(|waiter| waiter.had_room)
+    }
+
+    pub(crate) fn line_length(&self, line: LineId) -> usize {
+        self.lines.get(&line).map_or(0, |line| line.keys.len())
+    }
+
+    pub(crate) fn last_of(&self, line: LineId) -> Option<&T> {
+        Some(&self.waiters[self.lines.get(&line)?.keys.last()?].task)
     }
 
     pub(crate) fn waiters(&self) -> impl Iterator<Item = &T> {
