@@ -1,18 +1,35 @@
 //! The child processes of this process, and their memory. Only Linux reports them.
 #![allow(unsafe_code, reason = "the standard library cannot ask whether there are children")]
 
-use std::fs;
+use std::cell::Cell;
+use std::fs::{self, File};
+use std::io::{Read, Seek};
 use std::path::Path;
 
 use crate::kernel_file::{self, Rows};
 
 /// The flag of a process that has forked, and has not started another program since.
 const IS_FORK: u64 = 0x40;
+const OWN_LIST: &str = "/proc/thread-self/children";
+
+thread_local! {
+    /// The list of this thread's children, which stays open while the process has any.
+    static LIST: Cell<Option<File>> = const { Cell::new(None) };
+}
 
 /// The children that the calling thread has started and not reaped. It takes one system call if the
 /// process has none.
 pub fn of_thread() -> Vec<u32> {
-    if are_any() { listed(Path::new("/proc/thread-self")) } else { Vec::new() }
+    let read = |list: &Cell<Option<File>>| {
+        let open = list.take();
+        let mut file = are_any().then(|| open.or_else(|| File::open(OWN_LIST).ok()))??;
+        let mut text = String::new();
+        // Without `take`, the standard library would first ask for the size of the file.
+        file.rewind().and_then(|()| (&file).take(u64::MAX).read_to_string(&mut text)).ok()?;
+        list.set(Some(file));
+        Some(pids(&text))
+    };
+    LIST.try_with(read).ok().flatten().unwrap_or_default()
 }
 
 /// Whether a child has not ended.
@@ -58,7 +75,10 @@ fn children(process: &str) -> impl Iterator<Item = u32> + use<> {
 }
 
 fn listed(thread: &Path) -> Vec<u32> {
-    let text = kernel_file::read(thread.join("children")).unwrap_or_default();
+    pids(&kernel_file::read(thread.join("children")).unwrap_or_default())
+}
+
+fn pids(text: &str) -> Vec<u32> {
     text.split_whitespace().filter_map(|pid| pid.parse().ok()).collect()
 }
 

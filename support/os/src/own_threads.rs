@@ -28,10 +28,15 @@ pub fn number() -> usize {
 pub fn count() -> Option<u64> {
     #[cfg(all(target_os = "linux", not(miri)))]
     if !crate::portable::is_selected() {
+        use std::fs::File;
         use std::os::unix::fs::MetadataExt;
+        use std::sync::LazyLock;
 
+        // Looking the path up would take most of the time.
+        static THREADS: LazyLock<Option<File>> =
+            LazyLock::new(|| File::open("/proc/self/task").ok());
         // A folder has two links, and one for each folder in it.
-        return std::fs::metadata("/proc/self/task").ok()?.nlink().checked_sub(2);
+        return THREADS.as_ref()?.metadata().ok()?.nlink().checked_sub(2);
     }
     None
 }
