@@ -31,6 +31,7 @@ mod requests;
 mod review;
 mod rule;
 mod share;
+mod witnesses;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -52,6 +53,7 @@ pub(crate) use attempt::{Attempt, BatchPlace, Sort, TaskFacts};
 use attempt::{AttemptState, GateStatus, MemoryAtOpening};
 pub(crate) use class::{Class, Forecasts, Source};
 pub(crate) use forecast::HandlerEnding;
+use handoff::Handoff;
 pub(crate) use handoff::note_own_spawn;
 pub(crate) use light::Light;
 pub(crate) use probe::as_polling_thread;
@@ -293,19 +295,19 @@ impl Heap {
             result
         };
         let metered = self.note_poll(attempt, now_ns);
-        let ((result, has_spawned), new_children) = match attempt.task.sort {
-            Sort::Blocking => ((poll(), false), Vec::new()),
+        let ((result, handoff), new_children) = match attempt.task.sort {
+            Sort::Blocking => ((poll(), None), Vec::new()),
             Sort::Async | Sort::Request => children::watch(|| handoff::watch(is_new, poll)),
         };
         let mut state = attempt.state();
         // Every spawn allocates, so without that, another thread has spawned meanwhile.
-        let has_spawned =
-            (has_spawned && (has_used_heap || !self.is_counted)) || !new_children.is_empty();
+        let handoff = handoff.filter(|_| has_used_heap || !self.is_counted);
+        let handoff = if new_children.is_empty() { handoff } else { Some(Handoff::Thread) };
         let awaits_child = state.children.renew(new_children);
-        if result.is_pending() && !awaits_child && (is_due || has_spawned) {
+        if result.is_pending() && !awaits_child && (is_due || handoff.is_some()) {
             // An idle thread takes work without a sign, and a batch exists to do such work.
             let may_be_unseen = attempt.task.batch.is_some() && !self.options.is_simulated;
-            attempt.note_progress(&mut state, has_spawned || may_be_unseen);
+            attempt.note_progress(&mut state, may_be_unseen.then_some(Handoff::Thread).or(handoff));
         }
         let awaits_work = result.is_pending() && state.awaits_work;
         drop(state);

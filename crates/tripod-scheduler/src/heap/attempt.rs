@@ -148,6 +148,10 @@ pub(super) struct AttemptState {
     has_spawned: bool,
     /// Whether it was seen or is expected to be one.
     pub(super) awaits_work: bool,
+    /// Whether the last poll was seen to be a handoff to a tokio task.
+    awaits_task: bool,
+    /// The poll in which the attempt of a new class got a result, without a handoff before.
+    result_poll: Option<u64>,
     pub(super) children: Children,
     /// The time that the attempt's polls have taken.
     pub(super) busy_ns: u64,
@@ -205,6 +209,8 @@ pub(super) struct AttemptState {
     /// The attempt's native memory at the last measurement, and its peak.
     native_bytes: u64,
     native_peak_bytes: u64,
+    /// The part of that peak which may well be the growth of the rest of the process.
+    unconfirmed_native_bytes: u64,
     /// The native memory when the last poll began.
     native_at_poll_bytes: u64,
     /// How much memory the process had touched before the first poll for which the attempt had a
@@ -398,7 +404,7 @@ impl Attempt {
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
         (state.unpolled_ns, state.is_neglected) = (None, false);
         state.began_ns.get_or_insert(now_ns);
-        state.polls += 1;
+        state.polls += u64::from(self.probe.is_due());
         state.is_lively |= state.used_bytes + state.native_peak_bytes >= STEP_BYTES;
         (state.polled_ns, state.native_at_poll_bytes) = (now_ns, state.native_bytes);
     }
@@ -520,7 +526,9 @@ impl Attempt {
             state.kept_bytes = state.kept_bytes.min(self.need(state).own_bytes);
         }
         self.reserve(state, state.kept_bytes);
-        if self.is_unnamed() && !state.awaits_work {
+        let is_guess =
+            self.task.sort == Sort::Async && state.is_unforeseen && state.native_peak_bytes == 0;
+        if (self.is_unnamed() || is_guess) && !state.awaits_work {
             state.reserved.native_bytes = 0;
         }
         if is_pending {

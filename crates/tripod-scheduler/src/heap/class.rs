@@ -13,6 +13,7 @@ use tripod_model::Priority;
 
 use super::forecast::{Forecast, NativeForecast, RunTime, TaskProgress};
 use super::lock;
+use super::witnesses::{Refuted, Witnesses};
 
 /// A kind has at most this many routes. Further routes share the forecast of the kind.
 const ROUTES_MAX: usize = 1000;
@@ -111,40 +112,19 @@ pub(crate) struct Forecasts {
     pub(super) largest_input_bytes: u64,
     /// How many tasks have done their work.
     pub(super) ended: u64,
-    /// The number of the poll in which a task was last seen to grow or to hand off work, and how
-    /// many tasks have yet to pass that poll without doing so. See [`note_wait`](Self::note_wait).
-    growing_poll: u64,
-    missing_witnesses: u64,
-    /// Whether a task was seen to hand off work while the class was unknown.
-    hands_off: bool,
+    pub(super) witnesses: Witnesses,
 }
 
 impl Forecasts {
-    pub(super) fn note_handoff(&mut self, poll: u64) {
-        self.hands_off = true;
-        self.note_growth(poll, true);
-    }
-
-    /// Notes that a task has grown in a poll. While witnesses are missing, only growth that
-    /// `is_typical` starts their count anew.
-    pub(super) fn note_growth(&mut self, poll: u64, is_typical: bool) {
-        if is_typical || self.missing_witnesses == 0 {
-            (self.growing_poll, self.missing_witnesses) = (poll, CROWD);
+    /// Notes that a task has only waited in a poll. Until one has ended, that can clear the class
+    /// of all that only the whole process has shown.
+    pub(super) fn note_wait(&mut self, poll: Option<u64>) {
+        let refuted = self.witnesses.note_wait(poll).filter(|_| self.ended == 0);
+        if refuted.is_some() {
+            self.work.forget_outside();
         }
-    }
-
-    /// Notes that a task has only waited in a poll.
-    ///
-    /// Handoffs and native memory show only in figures of the whole process, so a task may have got
-    /// the blame for other threads. Ends would correct that, but the tasks of some classes never
-    /// end. So it is also corrected once a crowd has passed the same poll without any growth.
-    pub(super) fn note_wait(&mut self, poll: u64) {
-        if poll == self.growing_poll && self.missing_witnesses > 0 {
-            self.missing_witnesses -= 1;
-            if self.missing_witnesses == 0 && self.ended == 0 {
-                (self.native, self.hands_off) = Default::default();
-                self.work.forget_outside();
-            }
+        if refuted == Some(Refuted::All) {
+            self.native = NativeForecast::default();
         }
     }
 
@@ -157,7 +137,8 @@ impl Forecasts {
         let may_await = if work.is_known {
             self.work.has_awaited(size_bytes)
         } else {
-            let only_waits = !self.hands_off && self.work.tried(0) > TaskProgress::default();
+            let only_waits =
+                !self.witnesses.hands_off() && self.work.tried(0) > TaskProgress::default();
             let is_crowd = size_bytes == 0 && members >= CROWD && only_waits;
             (is_crowd && bytes < STEP_BYTES).then_some(true)
         };
@@ -186,6 +167,10 @@ impl Class {
             #[cfg(feature = "tower")]
             overload: Mutex::default(),
         })
+    }
+
+    pub(super) fn is_crowd(&self) -> bool {
+        self.members.load(Relaxed) >= CROWD
     }
 
     /// What identifies the class for the gate.

@@ -105,3 +105,34 @@ async fn lasting_tasks_start_soon_although_only_the_first_was_seen_to_take_memor
     assert!(began.elapsed() < 1500 * MS, "{:?}", began.elapsed());
     scheduler.shutdown(Drain::Now).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn lasting_tasks_are_not_charged_with_what_the_thread_that_wakes_them_has_kept() {
+    let (scheduler, _memory) = within(100);
+    let (answer, mut answers) = mpsc::unbounded_channel();
+    let session = |_| {
+        let ((sender, mut messages), answer) = (mpsc::unbounded_channel::<()>(), answer.clone());
+        let session = async move {
+            while messages.recv().await.is_some() {
+                sleep(MS).await;
+                answer.send(()).unwrap();
+            }
+        };
+        (sender, scheduler.submit(Task::new(session).kind("session")).unwrap())
+    };
+    let (senders, tasks): (Vec<_>, Vec<_>) = (0..100).map(session).unzip();
+    settle().await;
+    let wake_all = || (rows(30), senders.iter().for_each(|sender| sender.send(()).unwrap()));
+    let _kept = std::thread::scope(|scope| scope.spawn(wake_all).join().unwrap());
+    let began = Instant::now();
+    for _ in 0..100 {
+        soon(answers.recv()).await.unwrap();
+    }
+    assert!(began.elapsed() < 10 * MS, "{:?}", began.elapsed());
+    drop(senders);
+    soon(join_all(tasks)).await;
+    assert_eq!(
+        scheduler.stats().heap.unwrap().by_kind[0].learned_bytes.map(|it| it / MIB),
+        Some(0)
+    );
+}

@@ -69,6 +69,12 @@ impl Attempt {
         if matches!(state.status, GateStatus::Ended | GateStatus::Paused) {
             return false;
         }
+        let is_unconfirmed = state.awaits_task && self.doubts_task(state);
+        if is_unconfirmed {
+            state.unconfirmed_native_bytes += peak_bytes.saturating_sub(state.native_peak_bytes);
+            state.native_peak_bytes = state.native_peak_bytes.max(peak_bytes);
+            state.native_at_poll_bytes = peak_bytes;
+        }
         let top_bytes = if peak_bytes > state.native_peak_bytes { peak_bytes } else { bytes };
         let step_bytes = top_bytes.saturating_sub(state.native_at_poll_bytes);
         if step_bytes > self.read_forecasts(state).native_step_bytes {
@@ -78,8 +84,9 @@ impl Attempt {
             (state.native_peak_bytes, state.moved_ns) = (peak_bytes, now_ns);
             state.has_outgrown_native =
                 peak_bytes > state.reserved.native_bytes && !self.task.is_given;
-            self.update_native_forecast(state, |bytes| bytes.max(peak_bytes));
-            self.teach_peak_age(state, peak_bytes, now_ns);
+            let sure_bytes = peak_bytes - state.unconfirmed_native_bytes;
+            self.update_native_forecast(state, |bytes| bytes.max(sure_bytes));
+            self.teach_peak_age(state, sure_bytes, now_ns);
         }
         std::mem::replace(&mut state.native_bytes, bytes) != bytes
     }
@@ -104,6 +111,12 @@ impl Attempt {
         lasting_bytes: u64,
         touched_bytes: Option<u64>,
     ) {
+        let is_confirmed = self.read_forecasts(state).work.hands_off;
+        let doubted_bytes = if is_confirmed { 0 } else { state.unconfirmed_native_bytes };
+        let peak_bytes = state.native_peak_bytes - doubted_bytes;
+        if is_confirmed && state.unconfirmed_native_bytes > 0 {
+            self.update_native_forecast(state, |bytes| bytes.max(peak_bytes));
+        }
         if lasting_bytes > 0 {
             // The noted peak may date from before the counted heap explained a part of it. That
             // part is missing from `lasting_bytes`, and would remain as the need of every task.
@@ -111,7 +124,6 @@ impl Attempt {
             self.change_forecasts(state, |it| it.native = NativeForecast::default());
             self.update_native_forecast(state, |_| peak_bytes.saturating_sub(lasting_bytes));
         } else if let Some(touched_bytes) = touched_bytes {
-            let peak_bytes = state.native_peak_bytes;
             let unseen_bytes =
                 state.share.unexplained_bytes(touched_bytes, self.usage().peak_bytes);
             self.update_native_forecast(state, |bytes| {

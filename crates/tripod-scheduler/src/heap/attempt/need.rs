@@ -204,6 +204,9 @@ impl Attempt {
             } else {
                 self.probe.sure_bytes()
             };
+            let is_refuted = !state.progress.has_handoffs()
+                && state.result_poll.is_some_and(|poll| forecasts.witnesses.has_waited_in(poll));
+            let awaited_bytes = awaited_bytes.map(|bytes| if is_refuted { 0 } else { bytes });
             // While sending, ignore the probe. A stream is woken so often that its probe would
             // measure the work of other tasks.
             let (forecast, outside_bytes) = match state.exchange.is_sending {

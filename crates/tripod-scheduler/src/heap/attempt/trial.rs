@@ -10,10 +10,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use tripod_memory::heap::STEP_BYTES;
 use tripod_model::Priority;
 
 use super::{Attempt, AttemptState, Sort};
+use crate::heap::class::Forecasts;
 use crate::heap::forecast::HeapNeed;
+use crate::heap::handoff::Handoff;
 use crate::heap::rule::{LITTLE_PARTS, STALL_NS};
 
 impl AttemptState {
@@ -71,26 +74,55 @@ impl Attempt {
     }
 
     /// Notes a poll that the task's own wake-up has caused, and that was pending.
-    pub(in crate::heap) fn note_progress(&self, state: &mut AttemptState, is_handoff: bool) {
+    pub(in crate::heap) fn note_progress(
+        &self,
+        state: &mut AttemptState,
+        handoff: Option<Handoff>,
+    ) {
+        let is_mistaken = || self.class.is_crowd() && self.doubts_task(state);
+        let handoff = handoff.filter(|it| *it == Handoff::Thread || !is_mistaken());
+        let is_handoff = handoff.is_some();
+        state.awaits_task = handoff == Some(Handoff::Task);
         let before = state.progress;
         let need = self.need(state);
         (state.progress, state.has_spawned) = (before.next(is_handoff), is_handoff);
         state.awaits_work = is_handoff || need.hands_off;
-        if !state.was_light && self.is_new(state, need) {
+        if state.was_light {
+            if !(need.is_known || is_handoff) {
+                self.change_forecasts(state, |forecasts| forecasts.note_wait(None));
+            }
+        } else if self.is_new(state, need) {
             let size_bytes = self.size_bytes(state);
             // A thread that polls tasks also shows the memory of all else that it has run.
             let outside_bytes = match before.has_handoffs() {
                 true => self.probe.peak_bytes(),
                 false => self.probe.sure_bytes(),
             };
+            let has_result = outside_bytes >= state.awaited_bytes + STEP_BYTES;
+            if has_result && !before.has_handoffs() {
+                state.result_poll = Some(state.polls);
+            }
             self.change_forecasts(state, |forecasts| {
-                forecasts.work.note_tried(size_bytes, before, is_handoff);
-                forecasts.work.raise_outside(size_bytes, outside_bytes);
-                match is_handoff {
-                    true => forecasts.note_handoff(state.polls),
-                    false => forecasts.note_wait(state.polls),
+                let Forecasts { work, witnesses, .. } = forecasts;
+                work.note_tried(size_bytes, before, is_handoff);
+                if has_result && (before.has_handoffs() || witnesses.accepts_result(state.polls)) {
+                    work.raise_outside(size_bytes, outside_bytes);
+                }
+                match handoff {
+                    Some(handoff) => witnesses.note_handoff(state.polls, handoff),
+                    None if has_result => {}
+                    None => forecasts.note_wait(Some(state.polls)),
                 }
             });
+        }
+    }
+
+    /// Whether similar tasks speak against a handoff to a tokio task in the last poll: they do not
+    /// usually hand off work, or, until one has ended, one has only waited in that poll.
+    pub(super) fn doubts_task(&self, state: &AttemptState) -> bool {
+        match self.read_forecasts(state).work {
+            need if need.is_known => !need.hands_off,
+            _ => self.class.forecasts().witnesses.has_waited_in(state.polls),
         }
     }
 
