@@ -32,14 +32,15 @@ pub(crate) trait Held {
     /// Writes one byte at an index below the capacity.
     fn put(&mut self, at: usize, byte: u8);
 
-    /// Writes one byte per page, each in another cache line of its page. Otherwise all writes to
-    /// buffers that begin at a page would compete for one set of the processor's cache, which no
-    /// program that fills its buffers does.
+    /// Writes one byte per page, in a cache line that depends on the page's address. Otherwise all
+    /// writes to buffers that begin at a page would compete for a few sets of the processor's
+    /// cache, which no program that fills its buffers does.
     #[inline(always)]
     fn touch(&mut self, len: usize) {
-        let skew = self.start().addr() % PAGE;
+        let start = self.start().addr();
         for at in (0..len).step_by(PAGE) {
-            self.put((at + at / PAGE * 64 % PAGE).saturating_sub(skew).min(len - 1), 1);
+            let line = (start + at) / PAGE * 64 % PAGE;
+            self.put((at + line).saturating_sub(start % PAGE).min(len - 1), 1);
         }
         black_box(self.start());
     }
