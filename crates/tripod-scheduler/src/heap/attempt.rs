@@ -140,7 +140,7 @@ pub(super) struct AttemptState {
     /// When the attempt's trial began.
     trial_ns: Option<u64>,
     progress: TaskProgress,
-    /// The number of the current or last poll.
+    /// How many polls the task's own wake-ups have caused.
     polls: u64,
     /// Whether the attempt was let through before the need of its class was known.
     is_unforeseen: bool,
@@ -148,7 +148,7 @@ pub(super) struct AttemptState {
     has_spawned: bool,
     /// Whether it was seen or is expected to be one.
     pub(super) awaits_work: bool,
-    /// Whether the last poll was seen to be a handoff to a tokio task.
+    /// Whether that handoff was to a tokio task, and the task has not been woken since.
     awaits_task: bool,
     /// The poll in which the attempt of a new class got a result, without a handoff before.
     result_poll: Option<u64>,
@@ -404,7 +404,9 @@ impl Attempt {
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
         (state.unpolled_ns, state.is_neglected) = (None, false);
         state.began_ns.get_or_insert(now_ns);
-        state.polls += u64::from(self.probe.is_due());
+        if self.probe.is_due() {
+            (state.polls, state.awaits_task) = (state.polls + 1, false);
+        }
         state.is_lively |= state.used_bytes + state.native_peak_bytes >= STEP_BYTES;
         (state.polled_ns, state.native_at_poll_bytes) = (now_ns, state.native_bytes);
     }
@@ -526,6 +528,7 @@ impl Attempt {
             state.kept_bytes = state.kept_bytes.min(self.need(state).own_bytes);
         }
         self.reserve(state, state.kept_bytes);
+        // So is the native forecast of a new class, until the task begins to grow.
         let is_guess =
             self.task.sort == Sort::Async && state.is_unforeseen && state.native_peak_bytes == 0;
         if (self.is_unnamed() || is_guess) && !state.awaits_work {

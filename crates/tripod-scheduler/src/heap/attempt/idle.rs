@@ -38,9 +38,8 @@ impl Attempt {
     pub(super) fn teach_peak_age(&self, state: &AttemptState, bytes: u64, now_ns: u64) {
         let is_peak = self.is_near_forecast(state, bytes);
         let forecasts = &mut *self.class.forecasts();
-        forecasts
-            .witnesses
-            .note_growth(state.polls, is_peak && self.counted_native_bytes(bytes) > 0);
+        let is_typical = is_peak && self.counted_native_bytes(bytes) > 0;
+        forecasts.witnesses.note_growth(state.polls, is_typical);
         if is_peak {
             let age_ns = self.waited_ns(state, now_ns) as f64;
             (forecasts.peak_age_ns, forecasts.misses) = (faded(forecasts.peak_age_ns, age_ns), 0);
