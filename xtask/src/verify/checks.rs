@@ -46,6 +46,7 @@ const MIRI_TESTS: [(&str, &[&str], &[&str]); 4] = [
         "tripod-scheduler",
         &[],
         &[
+            "api::guard::",
             "engine::cell::",
             "engine::completion_ring::",
             "engine::driver_pool::",
@@ -372,10 +373,10 @@ fn thread_sanitizer(package: &str, targets: &[&str], tests: &[&str]) -> Check {
 /// The other tests of the heap read the resident memory, to which a sanitizer adds its own.
 fn thread_sanitizer_of_light_tasks() -> Check {
     let targets = ["--features=tower", "--test=heap"];
-    Check {
-        name: "thread-sanitizer-light-tasks".to_owned(),
-        ..thread_sanitizer("tripod-scheduler", &targets, &["light::on_threads"])
-    }
+    let mut check = thread_sanitizer("tripod-scheduler", &targets, &["light::on_threads"]);
+    // Under the sanitizer, the test can take longer than the minute after which it counts as hung.
+    check.variables.push(("TRIPOD_LONG", "1"));
+    Check { name: "thread-sanitizer-light-tasks".to_owned(), ..check }
 }
 
 /// It finds misuse of the heap and the stack in the tests that Miri is too slow for.

@@ -2,7 +2,6 @@
 //!
 //! Zero concurrency is excluded by the type of the argument.
 
-use std::assert_matches;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -43,13 +42,17 @@ async fn a_deadline_in_the_past_means_before_all_others_of_its_priority() {
 }
 
 #[test]
+fn an_interval_of_zero_is_refused() {
+    assert_eq!(Recurrence::every(Duration::ZERO).unwrap_err(), RecurrenceError::ZeroInterval);
+}
+
+#[test]
+#[cfg(feature = "cron")]
 fn a_cron_expression_that_never_fires_is_refused() {
     let refused = Recurrence::cron("0 0 31 2 *", "UTC").unwrap_err();
-    assert_matches!(refused, RecurrenceError::NeverFires { .. });
-    let refused = Recurrence::every(Duration::ZERO).unwrap_err();
-    assert_eq!(refused, RecurrenceError::ZeroInterval);
+    std::assert_matches!(refused, RecurrenceError::NeverFires { .. });
     let refused = Recurrence::cron("@daily", "Mars/Olympus").unwrap_err();
-    assert_matches!(refused, RecurrenceError::UnknownZone { .. });
+    std::assert_matches!(refused, RecurrenceError::UnknownZone { .. });
 }
 
 type Named = fn(Task<()>, String) -> Task<()>;

@@ -127,6 +127,7 @@ async fn a_recurring_task_keeps_its_pace_until_it_is_cancelled() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg(feature = "cron")]
 async fn a_cron_expression_runs_by_the_clocks_of_its_zone() {
     let scheduler = scheduler(1);
     let cron = Recurrence::cron("0 9 * * *", "America/New_York").unwrap();
