@@ -116,8 +116,11 @@ fn request_targets(rates: &[Series]) -> Vec<Target> {
 /// If a child fails.
 pub(crate) fn measure_tasks(amounts: Amounts) -> Result<(String, Vec<Target>), BenchError> {
     let cases = [1, CLIENTS].map(|clients| {
-        [Through::Run, Through::Submit, Through::Spawn]
-            .map(|through| Case { through, workers: WORKERS, clients })
+        [Through::Run, Through::Submit, Through::Spawn].map(|through| Case {
+            through,
+            workers: WORKERS,
+            clients,
+        })
     });
     compare(TASKS, cases.as_flattened(), amounts, |rates| {
         let [one, many] = [0, 1].map(|index| &rates.as_chunks::<3>().0[index]);
