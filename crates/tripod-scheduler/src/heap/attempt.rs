@@ -513,10 +513,22 @@ impl Attempt {
         state.is_producer |= state.has_outgrown
             && self.task.sort == Sort::Async
             && state.growth.passed_on_bytes > self.limits.budget_bytes / SMALL_PARTS;
+        self.review_reservation(state, has_grown, now_ns);
+        if is_pending {
+            self.review_trial(state, now_ns);
+        }
+        state.polled_age_ns = state.age_ns(now_ns);
+        if state.exchange.waits_for_sender || self.hold(state).is_none() {
+            self.release_to(state, 0);
+        }
+    }
+
+    /// Decides how much stays reserved until the attempt's next poll.
+    fn review_reservation(&self, state: &mut AttemptState, has_grown: bool, now_ns: u64) {
         // If the forecast has risen since the attempt started, the higher amount stays reserved
         // only if the task really grows.
         let is_past_peak = self.task.sort != Sort::Blocking
-            && (2 * usage.bytes).max(STEP_BYTES) < state.reserved.own_bytes
+            && (2 * state.used_bytes).max(STEP_BYTES) < state.reserved.own_bytes
             && (self.has_peaked(state) || (!has_grown && self.is_overdue(state, 0, now_ns)));
         if state.is_producer || is_past_peak {
             state.kept_bytes = 0;
@@ -533,13 +545,6 @@ impl Attempt {
             self.task.sort == Sort::Async && state.is_unforeseen && state.native_peak_bytes == 0;
         if (self.is_unnamed() || is_guess) && !state.awaits_work {
             state.reserved.native_bytes = 0;
-        }
-        if is_pending {
-            self.review_trial(state, now_ns);
-        }
-        state.polled_age_ns = state.age_ns(now_ns);
-        if state.exchange.waits_for_sender || self.hold(state).is_none() {
-            self.release_to(state, 0);
         }
     }
 
