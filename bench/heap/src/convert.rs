@@ -17,6 +17,8 @@ use crate::Result;
 const LOOKUP_MS: u64 = 100;
 /// With a lookup of this length, all files are in memory at once.
 const ALL_AT_ONCE: Duration = Duration::from_secs(5);
+/// What the guide advises for items that mostly wait.
+const ITEMS_MAX: usize = 100;
 
 static PEAK_BYTES: AtomicU64 = AtomicU64::new(0);
 
@@ -89,7 +91,7 @@ pub fn run(directory: &Path, limit: &str, number: u32) -> Result<()> {
             }
             _ => Task::new(convert(path, lookup)).input_bytes(bytes),
         });
-        tasks.buffer_within(&scheduler).map(|end| end?).try_collect().await
+        tasks.buffer_within(&scheduler).concurrency(ITEMS_MAX).map(|end| end?).try_collect().await
     })?;
     println!("{} {}", crate::peak_mib(std::process::id())?, PEAK_BYTES.load(Relaxed) >> 20);
     Ok(())
