@@ -335,7 +335,7 @@ impl<'a> Engine<'a> {
         let has_read_all = self.stopping.level.is_some() || !self.intake.is_open();
         has_read_all
             && self.backlog.is_empty()
-            && self.graph.checks.is_empty()
+            && !self.graph.is_busy()
             && self.attempts.is_empty()
             && self.signalled.is_empty()
     }
@@ -479,7 +479,13 @@ impl Engine<'_> {
         loop {
             while let Some(decision) = self.graph.next_decision(self.may_start()) {
                 match decision {
-                    Decision::Queue(job) => self.backlog.add(job),
+                    Decision::Queue(mut job) => {
+                        // The check of a task has shown the size of its input.
+                        if job.claim.is_some() {
+                            self.executor.runner.update_forecast(&mut job.need);
+                        }
+                        self.backlog.add(job);
+                    }
                     Decision::Omit(job, cause) => self.omit(job, cause),
                     Decision::Cancel(number) => drop(self.executor.runner.cancel(number)),
                 }
@@ -526,7 +532,7 @@ impl Engine<'_> {
         if let Some(PortConflict::Taken(port)) = conflict {
             return self.fail(job, JobError::PortTaken(port));
         }
-        if let Some(reason) = self.work.refusal(&job.values) {
+        if let Some(reason) = self.work.refusal(&job.values, job.number) {
             return self.fail(job, reason);
         }
         let stdin = match job.stdin.as_ref().map(|block| block.reader()).transpose() {

@@ -77,8 +77,9 @@ pub struct Input {
     pub skips_empty: bool,
     /// Whether to say nothing of how a table is read.
     pub is_quiet: bool,
-    /// Whether the reader removes the blanks around values, so that they need no warning.
-    pub trims_cells: bool,
+    /// Whether the reader checks the rows itself: it removes the blanks around values, and knows
+    /// what to do with a second header.
+    pub is_sheet: bool,
     /// Whether the user may expect that blanks divide lines, as they do for xargs.
     pub suggests_words: bool,
     pub shuffles: bool,

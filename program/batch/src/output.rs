@@ -13,7 +13,7 @@ pub use live::{LiveOutput, Tag};
 pub use metrics_server::Hosts;
 pub use omission::{Omission, OmissionCause, Skip};
 pub use option_templates::{OptionTemplates, TagOption};
-pub use printer::{PrintStyle, Printer};
+pub use printer::{PrintStyle, Printer, SKIPS_NAMED_MAX};
 pub use progress::{Progress, ProgressMode, ProgressSnapshot, RunningLine};
 pub use reorder_buffer::ReorderBuffer;
 pub use report::{CommandReport, JobResult};

@@ -5,6 +5,7 @@
 //! where it waits for its dependencies, its up-to-date check and its services. A job of
 //! `tripod map` has none of these, and passes at once.
 
+pub use foresight::{Prospect, adopt, prospects};
 pub use freshness::RecordStore;
 pub use graph::{Decision, PortConflict, TaskGraph};
 pub use job::Job;
@@ -14,11 +15,15 @@ pub use work::{BatchWork, CommandOptions, NamedTask, TaskRole, index_of};
 mod checks;
 mod dependencies;
 pub mod file;
+mod foresight;
 mod freshness;
 mod graph;
 mod job;
 mod positions;
+mod preparation;
 mod readiness;
+mod script;
 mod services;
 mod step;
+mod temporary;
 mod work;

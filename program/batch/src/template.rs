@@ -21,7 +21,9 @@ use tripod_runner::command::{Program, SLOT_MARK};
 use tripod_text::console::say;
 
 pub use batch::Bundling;
+pub(crate) use dialect::may_change_parameters;
 use guard::Guard;
+pub(crate) use outline::{Outline, PartKind, ScriptPart, SyntaxError};
 pub use placeholder::{PLACEHOLDERS, Placeholder, UsedValues, dirname};
 pub(crate) use program_text::interpreter_of;
 pub use segment::quote;
@@ -35,6 +37,7 @@ mod dialect;
 mod guard;
 mod here_document;
 mod interpreters;
+mod outline;
 mod placeholder;
 mod program_text;
 mod scan;

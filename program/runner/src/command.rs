@@ -81,7 +81,18 @@ pub struct Spec {
     pub cancel_grace: Option<Duration>,
     /// Whether all processes of the command are terminated when its first process ends.
     pub ends_whole: bool,
+    pub preparation: Option<Arc<dyn Preparation>>,
     pub starter: Option<Arc<dyn Starter>>,
+}
+
+/// Work that has to wait until it is certain that a command starts.
+pub trait Preparation: std::fmt::Debug + Send + Sync {
+    /// Runs just before the start, on a thread that may block. Returns further arguments for the
+    /// program.
+    ///
+    /// # Errors
+    /// Why the command fails without a start, as a phrase that follows its name.
+    fn prepare(&self) -> Result<Vec<OsString>, String>;
 }
 
 /// Replaces the default way to start and terminate the process of a command.

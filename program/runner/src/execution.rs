@@ -20,7 +20,7 @@ use crate::monitor::{MemoryMonitor, MonitorHandle};
 use crate::threads::ThreadCount;
 use end::{End, STOP_GRACE, wait_for_end};
 use output::{Sink, collect};
-use start::{RunningProcess, start, start_error};
+use start::{RunningProcess, prepare, start, start_error};
 
 mod end;
 mod output;
@@ -99,6 +99,7 @@ async fn run_processes<O: Output>(
     context: &TaskContext,
 ) -> FinishedCommand<O> {
     let mut finished = FinishedCommand::without_a_run(output, CommandOutcome::Killed);
+    let prepared = prepare(&mut spec).await;
     let clock = Instant::now();
     if let Some(timeout) = spec.timeout {
         // This deadline catches a start that hangs. The command's own timeout begins when its
@@ -116,6 +117,9 @@ async fn run_processes<O: Output>(
         }
     }
     let work = async {
+        if let Err(reason) = prepared {
+            return CommandOutcome::Error(CommandError::Given(reason));
+        }
         match start(shared, &spec, entry, threads, slot, context).await {
             Ok(started) => supervise(shared, started, &spec, context, &mut finished).await,
             Err(error) if is_shortage(&error) => {

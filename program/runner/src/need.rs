@@ -82,6 +82,11 @@ impl CommandNeed {
         Self { kind, size_bytes, features, given_bytes, ..Self::default() }
     }
 
+    /// Sets the size of the command's input, once that is known.
+    pub fn set_size(&mut self, size_bytes: Option<u64>) {
+        (self.size_bytes, self.features.input_bytes) = (size_bytes, size_bytes.unwrap_or(0));
+    }
+
     /// The need of a command that a client has sent.
     pub fn of_demand(demand: RemoteNeed) -> Self {
         Self {

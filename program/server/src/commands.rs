@@ -162,6 +162,7 @@ impl CommandTask {
             uses: Uses::default(),
             timeout,
             ends_whole: false,
+            preparation: None,
             starter: None,
         };
         Some(Self {

@@ -215,6 +215,7 @@ fn spec(
         timeout: None,
         cancel_grace: Some(STOP_GRACE),
         ends_whole: true,
+        preparation: None,
         starter: Some(Arc::new(origin)),
     }
 }

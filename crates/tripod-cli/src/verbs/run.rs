@@ -12,16 +12,21 @@ use clap::Args;
 use tripod_text::console::say;
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
+use tripod_text::units::plural;
 
 use super::launch::{BatchArgs, Launch};
 use super::output::print_or;
 use super::unread_input::{UnreadInput, is_stdin};
 use tripod_batch::input::ArgumentSource;
+use tripod_batch::log::journal::Resume;
 use tripod_batch::log::location::LogLocation;
 use tripod_batch::overwrite::{BatchFiles, WrittenFiles};
-use tripod_batch::tasks::file::{TaskFile, TaskList};
-use tripod_batch::tasks::{BatchWork, RecordStore};
+use tripod_batch::tasks::file::{RunChoices, TaskFile, TaskList};
+use tripod_batch::tasks::{self, BatchWork, NamedTask, RecordStore};
 use tripod_batch::template::Syntax;
+
+/// Further tasks that `--adopt` leaves out are only counted.
+const REFUSALS_NAMED_MAX: usize = 20;
 
 const AFTER_HELP: &str = "\
 A task is a table in a TOML file, or one JSON object per line in a JSON file:
@@ -34,8 +39,9 @@ A task is a table in a TOML file, or one JSON object per line in a JSON file:
   after = [\"fetch\"]
   memory = \"200M\"
 
-Fields: command, after, priority, memory, use, timeout, retries, directory, env, matrix, inputs, \
-outputs, service, ready, always, may_fail, description. Fields that a task omits default to the command-line options. \
+Fields: command, after, priority, memory, threads, use, timeout, retries, rerun, directory, env, \
+matrix, columns, inputs, outputs, temporary, incremental, service, ready, always, may_fail, \
+stop_on_error, description. Fields that a task omits default to the command-line options. \
 Keys for the whole file, above the first task: vars, env, dotenv, stop_on_error.
 
 Exit codes: 0 all tasks succeeded, 1 some failed or were not run, 2 bad usage, 130 interrupted.";
@@ -55,6 +61,14 @@ pub(crate) struct RunArgs {
     /// Run tasks even if they are up to date
     #[arg(long)]
     force: bool,
+
+    /// Run nothing, and record the outputs that exist as up to date
+    #[arg(long, conflicts_with_all = ["force", "dry_run", "resume", "resume_failed"])]
+    adopt: bool,
+
+    /// First move away the files that are left of removed tasks and renamed outputs
+    #[arg(long)]
+    prune: bool,
 
     /// Set a variable of the file's `vars` to another value
     #[arg(long = "var", value_name = "NAME=VALUE", value_parser = parse_var)]
@@ -76,7 +90,7 @@ struct DirectoryError(PathBuf, io::Error);
 pub(super) fn run(args: RunArgs) -> VerbResult {
     // None of these options is added to the identity of the run. The effect of `vars` shows in the
     // scripts and variables of the tasks, and the other options only choose tasks.
-    let RunArgs { words, only, force, vars, batch } = args;
+    let RunArgs { words, only, force, adopt, prune, vars, batch } = args;
     let mut launch = Launch::new(batch, None)?.uncrowded_by_default();
     let (file, names) = TaskFile::find(&words).map_err(Failure::usage)?;
     let names: Vec<String> =
@@ -86,7 +100,8 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
             .map_err(|error| Failure::usage(DirectoryError(directory.clone(), error)))?;
     }
     let defaults = launch.command_options()?;
-    let tasks = TaskList::parse(&file, &vars, defaults, launch.limits, &launch.ledger)
+    let records = RecordStore::of(&file.path, launch.args.logs.unwrap_or(LogLocation::Here));
+    let mut tasks = TaskList::parse(&file, &vars, defaults, launch.limits, &launch.ledger, records)
         .map_err(Failure::usage)?;
     let protected = check_outputs(&launch.args, &file, &tasks)?;
     if words.is_empty() && names.is_empty() {
@@ -96,8 +111,13 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
     }
     let shell = launch.args.shell.clone().unwrap_or_default();
     launch.advice.matrix_sources = tasks.sources().clone();
-    let records = RecordStore::of(&file.path, launch.args.logs.unwrap_or(LogLocation::Here));
-    let tasks = tasks.select(&names).map_err(Failure::usage)?.into_tasks(&shell, records, force);
+    review_files(&mut tasks, &launch.args, adopt, prune)?;
+    let is_resumed = launch.args.resume() != Resume::No;
+    let choices = RunChoices { names: &names, shell: &shell, is_forced: force, is_resumed };
+    let tasks = tasks.into_tasks(choices).map_err(Failure::usage)?;
+    if adopt {
+        return Ok(adopt_outputs(&tasks));
+    }
     launch.parse_templates(None, &Syntax::default())?;
     if let Some(results) = &launch.templates.results {
         let mut written = WrittenFiles::default();
@@ -113,6 +133,42 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
         ArgumentSource::given(tasks.iter().map(|task| OsString::from(&task.name)).collect());
     let work = BatchWork::Tasks { tasks, shell };
     launch.run(&work, source, &["tripod".into(), "run".into(), file.path.into()])
+}
+
+/// Deals with the files that earlier runs have left behind.
+fn review_files(
+    tasks: &mut TaskList,
+    args: &BatchArgs,
+    adopts: bool,
+    prunes: bool,
+) -> io::Result<()> {
+    if !args.dry_run {
+        tasks.recover().into_iter().for_each(say);
+    }
+    tasks.find_leftovers();
+    let message = match (prunes, adopts) {
+        (true, _) if !args.dry_run => tasks.prune()?,
+        (false, true) => tasks.adopt_leftovers()?,
+        _ => tasks.note_of_leftovers(),
+    };
+    if prunes {
+        tasks.ignore_leftovers();
+    }
+    message.into_iter().for_each(say);
+    Ok(())
+}
+
+fn adopt_outputs(named: &[NamedTask]) -> ExitCode {
+    let (count, refused) = tasks::adopt(named);
+    for (name, reason) in refused.iter().take(REFUSALS_NAMED_MAX) {
+        say(format_args!("{name} still has to run: {reason}"));
+    }
+    say(format_args!(
+        "adopted the outputs of {} of {}",
+        count,
+        plural(count + refused.len(), "task")
+    ));
+    ExitCode::SUCCESS
 }
 
 /// Refuses an output of the run that is also an input. Returns the files against which to check

@@ -28,11 +28,12 @@ mod command;
 mod run;
 #[cfg(feature = "serve")]
 mod task;
+mod tasks;
 
 /// Explain why a command, or the whole run, took as long as it did.
 #[derive(Debug, Args)]
 pub(crate) struct WhyArgs {
-    /// Number or argument of the command [default: the run as a whole]
+    /// Number or argument of the command, or the name of a task, step or sample [default: the run as a whole]
     #[arg(value_name = "COMMAND")]
     command: Option<String>,
 
@@ -89,7 +90,13 @@ pub(super) fn run(args: &WhyArgs) -> VerbResult {
     let number = number_of(&directory, &command);
     let log = RunLog::read(&directory, number.map_or(Details::None, Details::Of))?;
     let explain = |number| CommandExplanation::of(&log, number, stderr_tail(&log, number));
-    let Some(explanation) = number.and_then(explain) else {
+    let numbers = number.map_or_else(|| tasks::matching(&log, &command), |number| vec![number]);
+    if numbers.len() > 1 && !args.json {
+        print_or("cannot write the explanation", |out| tasks::write_list(out, &log, &numbers))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let explanations = Vec::from_iter(numbers.into_iter().filter_map(explain));
+    if explanations.is_empty() {
         let last = log.timeline.commands.last().map_or(0, |command| command.number);
         let mut hint = match last {
             0 => "that run has no commands".to_owned(),
@@ -100,8 +107,8 @@ pub(super) fn run(args: &WhyArgs) -> VerbResult {
         }
         let directory = log.directory.clone();
         return Err(Failure::new(NoSuchCommand { command, directory }).hint(hint));
-    };
-    print("command", &explanation, args.json)
+    }
+    explanations.iter().try_fold(ExitCode::SUCCESS, |_, it| print("command", it, args.json))
 }
 
 /// Describes the learned estimates for the commands of a run, if they come from a template.

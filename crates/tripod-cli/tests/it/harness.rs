@@ -59,6 +59,11 @@ impl TestDir {
         Self::of(None)
     }
 
+    /// A second directory for the same test. Locking the machine twice could wait for ever.
+    pub(crate) fn beside(&self) -> Self {
+        Self::of(None)
+    }
+
     fn of(machine: Option<RwLockReadGuard<'static, ()>>) -> Self {
         let [folder, home] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         Self { folder, home, _machine: machine }

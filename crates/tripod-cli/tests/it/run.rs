@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Read;
 use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
 
 use insta::assert_snapshot;
 
@@ -12,12 +13,17 @@ use crate::harness::{
 };
 
 mod by_name;
+mod declared;
 mod endings;
 mod fingerprints;
+mod gathering;
 mod matrix_sources;
 mod names;
+mod pipelines;
+mod planning;
 mod random;
 mod services;
+mod temporary;
 mod up_to_date;
 mod variables;
 
@@ -77,9 +83,33 @@ fn task_results(output: &Output) -> Vec<String> {
     records(output).iter().filter(|record| record["type"] != "summary").map(task_result).collect()
 }
 
+/// Runs a script of bash, and compares its output. In the script, `task NAME COMMAND FIELD...` adds
+/// a task to `tasks.toml`. `t` runs that file, keeps the messages in `err`, and prints any exit code
+/// but 0. `said TEXT` prints these messages if they lack the text.
+#[track_caller]
+fn check(script: &str, expected: &str) {
+    let setup = r#"
+        t() { tripod run tasks.toml -j1 "$@" 2> err || echo "exit $?"; }
+        task() { printf '%s\n' "[task.$1]" "command = '''$2 '''" "${@:3}" >> tasks.toml; }
+        said() { grep -qF -- "$1" err || cat err; }
+        SHEET='matrix.sample.sheet = "s.csv"' LANES='matrix.lane.sheet = "s.csv"'"#;
+    crate::fleet::check(None, &format!("{setup}\n{script}"), expected);
+}
+
 /// What `tripod why` says.
 fn why(dir: &TestDir, arguments: &[&str]) -> String {
     stdout(&dir.tripod("why").args(arguments).output().unwrap())
+}
+
+/// 40 seeds, or as many as 8 s allow. `TRIPOD_RUN_SEEDS=100..5000` gives those instead.
+fn seeds() -> impl Iterator<Item = u64> {
+    let seeds = std::env::var("TRIPOD_RUN_SEEDS").ok().map(|range| {
+        let (first, end) = range.split_once("..").expect("a range such as 0..100");
+        first.parse().unwrap()..end.parse().unwrap()
+    });
+    let (began, is_timed) = (Instant::now(), seeds.is_none());
+    let has_time = move |_: &u64| !is_timed || began.elapsed() < Duration::from_secs(8);
+    seeds.unwrap_or(0..40).take_while(has_time).inspect(|seed| eprintln!("seed {seed}"))
 }
 
 fn read(dir: &TestDir, path: &str) -> String {

@@ -115,6 +115,7 @@ impl<'a> Attempts<'a> {
             return;
         }
         let spec = Spec {
+            preparation: graph.preparation(&job),
             program: self.niceness.into_iter().fold(spec.program, Program::with_niceness),
             ..spec
         };
@@ -144,7 +145,7 @@ impl<'a> Attempts<'a> {
             attempt: job.attempts,
             label: argument_label(
                 job.values.text(),
-                job.need.size_bytes.is_some(),
+                job.need.size_bytes.is_some() && !self.work.is_task_file(),
                 label_width_max,
             ),
             program,
@@ -163,6 +164,7 @@ impl<'a> Attempts<'a> {
                 None => is_service.then_some(SERVICE_STOP_GRACE),
             },
             ends_whole: is_service,
+            preparation: None,
             starter: job.composed.clone().map(|composed| composed as _),
         }
     }
@@ -220,18 +222,22 @@ impl<'a> Attempts<'a> {
         })
     }
 
-    /// Waits for the `end` of an attempt, and then writes its output files. After a success, also
-    /// writes the record for the task's up-to-date check.
+    /// Waits for the `end` of an attempt, and then writes its output files. For a task, also keeps
+    /// or undoes its outputs, and writes the record for its up-to-date check.
     fn follow(
         &self,
-        mut job: Job,
+        job: Job,
         end: impl Future<Output = Result<FinishedJob, NoResult>> + Send + 'static,
         graph: &TaskGraph<'_>,
     ) -> BoxFuture<'static, EndedAttempt> {
         let results = self.templates.results.clone();
-        let recorder = job.record.is_some().then(|| graph.checks.recorder.clone());
+        let claimed = job.claim.clone().map(|claim| (claim, graph.checks.recorder.clone()));
         let journal = self.journal.clone();
-        let store = move |result: Result<FinishedJob, NoResult>| async move {
+        let store = move |mut result: Result<FinishedJob, NoResult>| async move {
+            let created = match &claimed {
+                Some((claim, recorder)) => recorder.end(claim, result.as_mut().ok()).await,
+                None => None,
+            };
             let mut finished = match result {
                 Ok(finished) => finished,
                 Err(no_result) => return EndedAttempt { job, result: Err(no_result) },
@@ -246,9 +252,9 @@ impl<'a> Attempts<'a> {
                 let written = tokio::task::spawn_blocking(write).await;
                 finished = written.expect("writing does not panic, and the runtime ends after it");
             }
-            let record = job.record.take_if(|_| finished.outcome.is_success());
-            if let Some((recorder, record)) = recorder.zip(record) {
-                recorder.save(*record).await;
+            let created = created.filter(|_| finished.outcome.is_success());
+            if let Some(((claim, recorder), created)) = claimed.zip(created) {
+                recorder.save(claim, created).await;
             }
             EndedAttempt { job, result: Ok(finished) }
         };

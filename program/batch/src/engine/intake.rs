@@ -107,20 +107,26 @@ impl<'a> Intake<'a> {
         let command = work.command_text(argument.composed.as_deref(), &argument.values, number);
         let variables = work.variables(number);
         let details = self.details(argument);
+        let after = work.dependency_names(number);
         let describe = |entry| {
             let mut queued = Queued::new(entry, text, &command);
-            queued.size_bytes = argument.size_bytes;
+            queued.size_bytes = work.task(number).map_or(argument.size_bytes, |it| it.input_bytes);
             queued.details.clone_from(&details);
-            queued.after = work.dependency_names(number);
+            queued.after.clone_from(&after);
             queued.flags = work.flags(number);
             queued.variables_hash = variables::hash(variables);
             queued
         };
         let previous_run = &mut self.resumption.previous_run;
-        let mut known = previous_run.take(text, &command, &details, variables)?;
+        let mut known = previous_run.take(text, &command, [&details, &after], variables)?;
         for earlier in work.task(number).into_iter().flat_map(|task| &task.earlier_wordings) {
             if known.is_none() {
-                known = previous_run.take(text, &earlier.script, &details, &earlier.variables)?;
+                known = previous_run.take(
+                    text,
+                    &earlier.script,
+                    [&details, &after],
+                    &earlier.variables,
+                )?;
             }
         }
         let mut history = known.unwrap_or_else(|| self.journal.queue(describe));
@@ -135,6 +141,8 @@ impl<'a> Intake<'a> {
         let mut details = Vec::from_iter(paths.iter().map(|path| from_here(path)));
         details.sort_unstable();
         details.extend(argument.header_checksum.map(|checksum| format!("header {checksum:08x}")));
+        let gathering = self.work.task(self.count).and_then(|task| task.gathering.as_ref());
+        details.extend(gathering.map(|gathering| format!("gathers {}", gathering.order)));
         details
     }
 

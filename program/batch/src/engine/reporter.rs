@@ -58,7 +58,7 @@ impl<'a> Reporter<'a> {
             options,
             pending: ReorderBuffer::new(
                 keeps_order,
-                work.services().collect(),
+                work.late_tasks().collect(),
                 limits.budget_bytes,
             ),
             printer,

@@ -209,7 +209,7 @@ impl StreamedList {
             peeked: VecDeque::new(),
             is_fenced: false,
             keeps_blank: input.keeps_blank,
-            is_trimmed: input.trims_cells,
+            is_trimmed: input.is_sheet,
             columns: None,
             words: Vec::new(),
             next: None,

@@ -1,6 +1,5 @@
 //! Reads a whole table from a file, as `tripod map --csv --header :` would.
 
-use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
@@ -17,15 +16,15 @@ pub(crate) struct Sheet {
 }
 
 impl Sheet {
-    /// Reads up to one row more than `rows_max`. The header is the line whose names satisfy
-    /// `is_header`, or else the first.
+    /// Reads up to one row more than `rows_max`. The header is the first line whose names
+    /// satisfy `is_header`, or else the first line.
     pub(crate) fn read(
         path: &Path,
         rows_max: usize,
         is_header: impl Fn(&[String]) -> bool,
     ) -> io::Result<Self> {
         let columns = Some(Columns::Csv(Csv::new(b',')));
-        let mut input = Input { columns, has_header: true, trims_cells: true, ..Input::default() };
+        let mut input = Input { columns, has_header: true, is_sheet: true, ..Input::default() };
         let opened = List::open(ListOrigin::File(path.to_owned()), &input);
         let mut lists = [(opened.map_err(without_path)?, false)];
         let lack = |header: &Header, _| {
@@ -40,21 +39,12 @@ impl Sheet {
             && let Some(line) = lists[0].0.next_text()?
         {
             let row = table::fields(input.columns.as_ref(), &line);
-            if is_title(&row) {
-                break;
-            }
             let texts = row.iter().map(|value| Some(value.to_str()?.trim().to_owned()));
             let error = || io::Error::other("it is not UTF-8; save it as CSV UTF-8");
             rows.push(texts.collect::<Option<_>>().ok_or_else(error)?);
         }
         Ok(Self { names, rows })
     }
-}
-
-/// Whether `row` begins another section, as `[Settings]` does in the sample sheets of Illumina.
-fn is_title(row: &[OsString]) -> bool {
-    let [first, rest @ ..] = row else { return false };
-    matches!(first.as_encoded_bytes(), [b'[', .., b']']) && table::is_blank_row(rest)
 }
 
 fn names_of(header: &Header) -> Vec<String> {

@@ -20,6 +20,8 @@ use super::{Input, remarks};
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The header must be among the first lines of a table.
 const TOP_LINES_MAX: usize = 30;
+/// A sample sheet may have whole sections before its header.
+const SHEET_TOP_LINES_MAX: usize = 1000;
 
 /// The names of the columns of all lists.
 #[derive(Debug, Default)]
@@ -144,7 +146,7 @@ fn find_header(
     need: Need<'_>,
 ) -> io::Result<bool> {
     let mut headers = Vec::new();
-    for index in 0..TOP_LINES_MAX {
+    for index in 0..if input.is_sheet { SHEET_TOP_LINES_MAX } else { TOP_LINES_MAX } {
         // A line that ends within quotes is only a part of a row, and so is the next line.
         let is_whole =
             |line: &OsString| line.as_bytes().iter().filter(|it| **it == b'"').count() % 2 == 0;
@@ -154,6 +156,9 @@ fn find_header(
         // Of equally good separators, the first one wins.
         let best = fitting.rev().max_by_key(|columns| fields(columns.as_ref(), &line).len());
         headers.extend(best.map(|columns| (index, with_blanks_of(&line, columns.clone()))));
+        if input.is_sheet && !headers.is_empty() {
+            break;
+        }
     }
     if headers.is_empty() {
         // Unless the header has several lines, the command will be refused. With the best
@@ -164,7 +169,7 @@ fn find_header(
         return Ok(true);
     }
     let [(index, columns)] = &headers[..] else { return Ok(false) };
-    if *index > 0 && !input.is_quiet {
+    if *index > 0 && !input.is_quiet && !input.is_sheet {
         say(format_args!("skipping {} above the names of the columns", plural(*index, "line")));
     }
     list.skip_lines(*index);

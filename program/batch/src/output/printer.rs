@@ -60,7 +60,7 @@ impl Printer {
         let unwritten = Arc::new(Unwritten::default());
         let queue = PrintQueue { messages, unwritten: Arc::clone(&unwritten) };
         let mut thread =
-            PrinterThread { style: style.clone(), last_heading: None, is_in_line: false };
+            PrinterThread { style: style.clone(), last_heading: None, is_in_line: false, skips: 0 };
         std::thread::Builder::new().name("printer".to_owned()).spawn(move || {
             let mut is_open = true;
             for message in receiver {
@@ -142,12 +142,17 @@ impl Printer {
     }
 }
 
+/// Further tasks that are skipped are only counted.
+pub const SKIPS_NAMED_MAX: usize = 5;
+
 struct PrinterThread {
     style: PrintStyle,
     /// The name of the task that has printed last. `is_in_line` says whether its last line is
     /// unfinished.
     last_heading: Option<Arc<str>>,
     is_in_line: bool,
+    /// How many tasks were skipped.
+    skips: usize,
 }
 
 impl PrinterThread {
@@ -170,7 +175,10 @@ impl PrinterThread {
             PrinterMessage::Report(JobResult::Command(report)) => self.write_report(report),
             PrinterMessage::Report(JobResult::Omitted(omission)) => {
                 if let Some(note) = omission.note().filter(|_| !self.style.quiet) {
-                    self.style.console.write_printable(&note);
+                    self.skips += 1;
+                    if self.skips <= SKIPS_NAMED_MAX {
+                        self.style.console.write_printable(&note);
+                    }
                 }
                 Ok(())
             }

@@ -25,22 +25,22 @@ pub struct ReorderBuffer {
     /// The number of the next result to print.
     next: u64,
     keeps_order: bool,
-    /// The numbers of the services, whose results are not ordered. A service ends after its users,
-    /// whose results must not wait for it.
-    services: BTreeSet<u64>,
+    /// The numbers of the tasks whose results are not ordered. A service, for example, ends after
+    /// its users, whose results must not wait for it.
+    unordered: BTreeSet<u64>,
     budget_bytes: u64,
 }
 
 impl ReorderBuffer {
-    pub fn new(keeps_order: bool, services: BTreeSet<u64>, budget_bytes: u64) -> Self {
-        let mut buffer = Self { keeps_order, services, budget_bytes, ..Self::default() };
+    pub fn new(keeps_order: bool, unordered: BTreeSet<u64>, budget_bytes: u64) -> Self {
+        let mut buffer = Self { keeps_order, unordered, budget_bytes, ..Self::default() };
         buffer.advance();
         buffer
     }
 
     /// Whether the result with this number has to wait for the earlier ones.
     pub fn orders(&self, number: u64) -> bool {
-        self.keeps_order && !self.services.contains(&number)
+        self.keeps_order && !self.unordered.contains(&number)
     }
 
     /// Whether the command with this number may start; false while too many results are waiting.
@@ -76,7 +76,7 @@ impl ReorderBuffer {
 
     fn advance(&mut self) {
         self.next += 1;
-        while self.services.contains(&self.next) {
+        while self.unordered.contains(&self.next) {
             self.next += 1;
         }
     }

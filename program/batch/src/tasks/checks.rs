@@ -10,11 +10,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
+use tripod_runner::CommandError;
+use tripod_runner::command::CommandOutcome;
 use tripod_text::printable::one_line;
 
-use super::freshness::{Freshness, PendingRecord, TrackedTask};
+use super::freshness::{CheckFacts, Claim, Created, Freshness, Moves, TrackedTask};
 use super::job::Job;
-use crate::output::ConsoleWriter;
+use crate::output::{ConsoleWriter, FinishedJob};
 
 /// The time between two tries to lock a task that another run has locked.
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
@@ -33,7 +35,7 @@ pub(crate) struct Checks {
     abandon: watch::Sender<bool>,
 }
 
-/// Records the files of tasks that have succeeded.
+/// Handles the files of tasks whose commands have ended.
 #[derive(Debug, Clone)]
 pub(crate) struct Recorder {
     stderr: ConsoleWriter,
@@ -69,9 +71,15 @@ impl Checks {
 
     /// Starts the check of a job. If the task `was_locked` by another run, the check is repeated
     /// until the lock is free.
-    pub(crate) fn add(&mut self, job: Job, task: TrackedTask, was_locked: bool) {
+    pub(crate) fn add(
+        &mut self,
+        job: Job,
+        task: TrackedTask,
+        needs_outputs: bool,
+        was_locked: bool,
+    ) {
         let number = job.number;
-        let has_succeeded = job.finished.is_some();
+        let facts = CheckFacts { has_succeeded: job.finished.is_some(), needs_outputs };
         let permits = Arc::clone(&self.permits);
         self.jobs.insert(number, job);
         self.locked.extend(was_locked.then_some(number));
@@ -82,7 +90,7 @@ impl Checks {
                 }
                 let _permit = permits.acquire().await;
                 let task = task.clone();
-                match spawn_blocking(move || task.check(has_succeeded)).await.expect(NO_PANIC) {
+                match spawn_blocking(move || task.check(facts)).await.expect(NO_PANIC) {
                     Freshness::Locked if was_locked => {}
                     freshness => return (number, freshness),
                 }
@@ -111,10 +119,44 @@ impl Checks {
 }
 
 impl Recorder {
-    pub(crate) async fn save(mut self, record: PendingRecord) {
-        let name = one_line(record.name());
+    /// Keeps or undoes the outputs of an attempt. A command that has `finished` without its outputs
+    /// has failed. Returns what a successful one has written.
+    pub(crate) async fn end(
+        &self,
+        claim: &Arc<Claim>,
+        finished: Option<&mut FinishedJob>,
+    ) -> Option<Created> {
+        let success = finished.filter(|finished| finished.outcome.is_success());
+        let (own, has_succeeded) = (Arc::clone(claim), success.is_some());
+        let end = move || {
+            let mut moves = Moves::default();
+            (own.end(has_succeeded, &mut moves), moves)
+        };
+        let (ended, moves) = spawn_blocking(end).await.expect(NO_PANIC);
+        let say =
+            |text: String| self.stderr.line(format!("tripod: {}: {text}", one_line(claim.name())));
+        moves.text().into_iter().for_each(say);
+        match (ended, success) {
+            (Ok(created), _) => return created,
+            (Err(breach), Some(finished)) => {
+                finished.outcome = CommandOutcome::Error(CommandError::Given(breach.to_string()));
+            }
+            (Err(breach), None) => say(breach.to_string()),
+        }
+        None
+    }
+
+    /// Deletes the temporary outputs of a task.
+    pub(crate) async fn remove_outputs(self, task: TrackedTask, name: String) {
+        if let Err(error) = spawn_blocking(move || task.remove_outputs()).await.expect(NO_PANIC) {
+            self.stderr.line(format!("tripod: cannot remove the outputs of {name}: {error}"));
+        }
+    }
+
+    pub(crate) async fn save(mut self, claim: Arc<Claim>, created: Created) {
+        let name = one_line(claim.name());
         tokio::select! {
-            saved = spawn_blocking(move || record.save()) => {
+            saved = spawn_blocking(move || claim.save(created)) => {
                 if let Err(reason) = saved.expect(NO_PANIC) {
                     self.stderr.line(format!("tripod: {name} will run again next time: {reason}"));
                 }

@@ -81,6 +81,14 @@ impl Dependencies {
         }
     }
 
+    /// Counts a task as done for its dependents before it has ended, because it need not run unless
+    /// one of them has to.
+    pub(crate) fn pass(&mut self, number: u64, steps: &mut JobSteps) {
+        for dependent in std::mem::take(&mut self.nodes[index_of(number)].dependents).numbers() {
+            self.count_down(dependent, false, steps);
+        }
+    }
+
     /// Records the end of a job, and adds steps that release or omit the jobs that waited for it.
     pub(crate) fn ended(&mut self, number: u64, effect: EffectOnDependents, steps: &mut JobSteps) {
         let Some(node) = self.nodes.get_mut(index_of(number)) else { return };

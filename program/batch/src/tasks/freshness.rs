@@ -5,52 +5,87 @@
 //! its dependencies. A task that may have read any file has no fingerprint, and neither has any
 //! task that depends on it.
 //!
-//! The record of a task is removed before it runs, so a task that fails or is killed has none. A
-//! new record is written only if no file that the task may have read has changed meanwhile, and no
-//! service that it depends on has failed. The task is locked against other runs from its check
-//! until the new record is written. Checking a task and saving its record may block for a long
-//! time.
+//! The record of a task is voided before it runs, so a task that fails or is killed has no valid
+//! one. A new record is valid only if no file that the task may have read has changed meanwhile,
+//! and no service that it depends on has failed. A [`Claim`] locks the task against other runs from
+//! its check until the new record is written. All of this may block for a long time.
 
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::{fs, io};
 
-use tripod_text::printable::one_line;
+use tripod_text::console::say;
 
 use super::positions::Positions;
 use crate::log::change::{Change, ChangeKind};
+pub(crate) use claim::Claim;
+use clearing::Clearing;
+pub(crate) use clearing::{Created, Moves};
 use digest::FileStates;
+pub(crate) use digest::of_bytes as hash_of;
 use file_set::Unreadable;
 pub(crate) use file_set::{FileSet, PatternError};
+pub(crate) use leftovers::Leftover;
+pub(crate) use place::{Narrowness, Overlap, Place, PlaceIndex};
+pub(crate) use preview::{Adoption, ComingTasks, Preview};
+pub(crate) use producers::{DeclaredFiles, Producer, Producers};
 pub use record::RecordStore;
+use record::TaskRecord;
 pub(crate) use record::without_dots;
-use record::{TaskLock, TaskRecord};
 use scan::TaskScan;
 
+mod claim;
+mod clearing;
 mod digest;
 mod file_set;
+mod leftovers;
+mod place;
+mod preview;
+mod producers;
 mod record;
 mod scan;
+mod shelf;
 
 /// Everything that determines the result of a task.
 #[derive(Debug)]
-pub struct TaskSpec {
-    pub name: String,
+pub(crate) struct TaskSpec {
+    pub(crate) name: String,
     pub(crate) tracking: Tracking,
-    pub shell: Arc<OsStr>,
-    pub script: OsString,
+    pub(crate) shell: Arc<OsStr>,
+    pub(crate) script: OsString,
+    /// The script as a record of version 1 has it with `stop_on_error = true`.
+    pub(crate) earlier_script: Option<OsString>,
     /// The variables of `env` and `dotenv`.
-    pub variables: Vec<(OsString, OsString)>,
+    pub(crate) variables: Vec<(OsString, OsString)>,
     /// The other variables of the environment that the script names.
-    pub inherited: Vec<(OsString, OsString)>,
-    /// The directory that the patterns in `inputs` and `outputs` are relative to.
-    pub directory: PathBuf,
-    pub inputs: FileSet,
-    pub outputs: FileSet,
-    /// The indexes of the dependencies. They are lower than the index of this task.
-    pub after: Positions,
+    pub(crate) inherited: Vec<(OsString, OsString)>,
+    /// The columns of a sheet that are not in the script, and what else a record of version 1
+    /// leaves out: the order of the tasks in `"$@"`, and `stop_on_error = false`.
+    pub(crate) columns: Vec<(OsString, OsString)>,
+    pub(crate) files: DeclaredFiles,
+    /// The indexes of the dependencies whose fingerprints count. They are lower than the index of
+    /// this task.
+    pub(crate) after: Positions,
+    /// The indexes of the other tasks whose outputs are among the inputs.
+    pub(crate) reads: Positions,
+    pub(crate) is_temporary: bool,
+    /// Whether the task needs its old outputs.
+    pub(crate) is_incremental: bool,
+    pub(crate) may_fail: bool,
+}
+
+/// What the checks of a run have in common.
+#[derive(Debug)]
+pub(crate) struct CheckContext {
+    pub(crate) records: RecordStore,
+    pub(crate) producers: Producers,
+    /// The task file, and its sheets and dotenv files.
+    pub(crate) read_by_run: Vec<Place>,
+    /// Whether tasks run even if they are up to date.
+    pub(crate) is_forced: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +112,8 @@ pub struct TrackedTask {
 struct TrackedGraph {
     nodes: Vec<TrackedNode>,
     records: RecordStore,
-    /// Whether tasks run even if they are up to date.
+    producers: Producers,
+    read_by_run: Vec<Place>,
     is_forced: bool,
 }
 
@@ -110,50 +146,39 @@ struct Fingerprinted {
 
 /// The result of a check.
 #[derive(Debug)]
-pub enum Freshness {
+pub(crate) enum Freshness {
     /// The task is [transparent](Tracking::Transparent), and its fingerprint is now known.
     Passed,
     UpToDate,
+    /// The task is up to date, but its temporary outputs are gone.
+    Absent,
     /// Another run has locked the task.
     Locked,
     Outdated {
         changes: Vec<Change>,
-        /// The record to write after a success, or the reason why the task can never be up to date.
-        record: Result<Box<PendingRecord>, Change>,
+        claim: Arc<Claim>,
+        /// Why the task can never be up to date.
+        obstacle: Option<Change>,
     },
     /// The task is transparent, but has no fingerprint.
     NoFingerprint(Change),
 }
 
-/// A task that has to run: its lock, and what to record once it has succeeded.
-#[derive(Debug)]
-pub struct PendingRecord {
-    task: TrackedTask,
-    before: TaskScan,
-    _lock: TaskLock,
-}
-
-/// Why a task that has succeeded will not count as up to date.
-#[derive(Debug, thiserror::Error)]
-pub enum NotRecorded {
-    #[error("another run has run it at the same time")]
-    Concurrent,
-    #[error("{0}")]
-    Obstacle(Change),
-    #[error("{} changed while it ran", one_line(.0))]
-    InputChanged(PathBuf),
-    #[error("the service {} has failed", one_line(.0))]
-    ServiceFailed(String),
-    #[error("cannot record its files: {0}")]
-    Write(std::io::Error),
+/// What a check knows of the run.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CheckFacts {
+    /// Whether the task succeeded in the resumed run, and no dependency has run since. Its
+    /// dependencies then need no fingerprints, and `--force` does not apply.
+    pub(crate) has_succeeded: bool,
+    /// Whether the outputs have to exist even if they are temporary.
+    pub(crate) needs_outputs: bool,
 }
 
 impl TrackedTask {
     /// Returns an item for each of `specs`: `None` if that task need not be checked.
-    pub fn all(
+    pub(crate) fn all(
         specs: Vec<TaskSpec>,
-        records: RecordStore,
-        is_forced: bool,
+        run: CheckContext,
     ) -> impl Iterator<Item = Option<Self>> {
         let mut nodes = Vec::<TrackedNode>::with_capacity(specs.len());
         for (position, spec) in specs.into_iter().enumerate() {
@@ -178,65 +203,80 @@ impl TrackedTask {
                 }
             }
         }
-        let graph = Arc::new(TrackedGraph { nodes, records, is_forced });
+        let CheckContext { records, producers, read_by_run, is_forced } = run;
+        let graph = Arc::new(TrackedGraph { nodes, records, producers, read_by_run, is_forced });
         (0..graph.nodes.len()).map(move |position| {
             graph.nodes[position].is_checked().then(|| Self { graph: Arc::clone(&graph), position })
         })
     }
 
-    fn name(&self) -> &str {
-        &self.node().spec.name
-    }
-
-    /// Whether the task would be skipped now. Call this method for the task's dependencies first.
-    /// The method writes no files.
-    pub fn is_up_to_date(&self) -> bool {
-        if self.node().spec.tracking == Tracking::Transparent {
-            self.pass();
-            return false;
-        }
-        let old = self.graph.records.read(self.name()).filter(|_| !self.graph.is_forced);
-        let Some(old) = old else { return false };
-        let current = self.scan(Some(&old)).ok().filter(|new| new.changes(&old, false).is_empty());
-        current.map(|new| self.publish(new)).is_some()
-    }
-
     /// Checks whether a task that is about to run is up to date.
-    ///
-    /// `has_succeeded` says that the task succeeded in the resumed run, and no dependency has run
-    /// since. Its dependencies then need no fingerprints, and `--force` does not apply.
-    pub fn check(&self, has_succeeded: bool) -> Freshness {
-        if self.node().spec.tracking == Tracking::Transparent {
+    pub(crate) fn check(
+        &self,
+        CheckFacts { has_succeeded, needs_outputs }: CheckFacts,
+    ) -> Freshness {
+        if self.spec().tracking == Tracking::Transparent {
             return self.pass();
         }
-        let records = &self.graph.records;
-        let Some(lock) = records.lock(self.name()) else { return Freshness::Locked };
-        let old = records.read(self.name());
-        let new = self.scan(old.as_ref());
-        let mut changes = match (&old, &new) {
-            (_, Err(obstacle)) => vec![obstacle.clone()],
-            (None, Ok(_)) => vec![ChangeKind::NoRecord.into()],
-            (Some(old), Ok(new)) => new.changes(old, has_succeeded),
-        };
-        if self.graph.is_forced && !has_succeeded {
-            changes.insert(0, ChangeKind::Forced.into());
+        let (records, key) = (&self.graph.records, self.key());
+        let Some(lock) = records.lock(&key) else { return Freshness::Locked };
+        let old = records.read(&key);
+        // The run that this one has waited for may have been killed.
+        if old.as_ref().is_none_or(|old| old.is_void) {
+            Clearing::recover(records, &self.graph.producers, &key).into_iter().for_each(say);
         }
+        let new = self.scan(old.as_ref());
+        let changes = self.changes(old.as_ref(), &new, has_succeeded);
+        let is_absent = !needs_outputs && self.is_absent(&changes);
         match (old, new) {
-            (Some(old), Ok(new)) if changes.is_empty() => {
+            (Some(old), Ok(mut new)) if changes.is_empty() || is_absent => {
+                if is_absent {
+                    new.record.outputs.clone_from(&old.outputs);
+                }
                 // Save the new stamps, so that the next check need not read the files.
                 if old != new.record {
-                    self.warn(records.write(&new.record));
+                    self.warn(records.write(&key, &new.record));
                 }
                 self.publish(new);
-                Freshness::UpToDate
+                if is_absent { Freshness::Absent } else { Freshness::UpToDate }
             }
             (_, new) => {
-                self.warn(records.remove(self.name()).map(drop));
-                let record =
-                    |before| Box::new(PendingRecord { task: self.clone(), before, _lock: lock });
-                Freshness::Outdated { changes, record: new.map(record) }
+                let obstacle = new.as_ref().err().cloned();
+                let claim = Arc::new(Claim::new(self.clone(), new.ok(), lock));
+                Freshness::Outdated { changes, claim, obstacle }
             }
         }
+    }
+
+    /// The outputs, as a dependent gets them in `"$@"`.
+    pub(crate) fn output_paths(&self) -> io::Result<Vec<PathBuf>> {
+        let DeclaredFiles { directory, outputs, .. } = &self.spec().files;
+        let mut paths = outputs.arguments(directory)?;
+        paths.retain(|path| outputs.spells(directory, path) || !self.is_of_other(path));
+        Ok(paths)
+    }
+
+    /// Deletes the outputs, which are temporary. A file that somebody has changed stays.
+    pub(crate) fn remove_outputs(&self) -> io::Result<()> {
+        let record = self.graph.records.read(&self.key()).filter(|record| !record.is_void);
+        let outputs = self.spec().files.outputs.entries(&self.spec().files.directory)?;
+        let inputs = self.spec().files.inputs.find(&self.spec().files.directory)?;
+        let Some(record) = record else { return Ok(()) };
+        for path in outputs.files().filter(|path| outputs.has_more_precisely(path, &inputs)) {
+            let name = digest::name_of(path);
+            let known = record.outputs.get(&name);
+            let known = known.filter(|known| known.is_created || !inputs.has(path));
+            let seen = self.node().state.get().and_then(|state| state.outputs.get(path));
+            let is_unchanged =
+                |known| seen.map_or_else(|| digest::is_at(known, path), |it| it.is_still_at(path));
+            if known.is_some_and(is_unchanged) {
+                fs::remove_file(path)?;
+            }
+        }
+        let is_its = |path: &&PathBuf| !self.is_of_other(path) && record.may_have_created(path);
+        // A folder that still has files stays.
+        outputs.directories().filter(is_its).for_each(|path| drop(fs::remove_dir(path)));
+        Ok(())
     }
 
     /// The name of the opaque dependency that keeps this task from ever being up to date, if there
@@ -255,7 +295,7 @@ impl TrackedTask {
     fn pass(&self) -> Freshness {
         match self.scan(None) {
             Ok(mut scan) => {
-                scan.record.migrated = self.node().spec.inputs.is_empty()
+                scan.record.migrated = self.spec().files.inputs.is_empty()
                     && self.dependencies().all(TrackedNode::is_migrated);
                 self.publish(scan);
                 Freshness::Passed
@@ -265,7 +305,36 @@ impl TrackedTask {
     }
 
     fn scan(&self, old: Option<&TaskRecord>) -> Result<TaskScan, Change> {
-        TaskScan::take(&self.node().spec, &self.dependencies().collect::<Vec<_>>(), old)
+        TaskScan::take(self, old, &|_| false)
+    }
+
+    /// Why the task has to run, if its record is `old` and its present state `new`.
+    fn changes(
+        &self,
+        old: Option<&TaskRecord>,
+        new: &Result<TaskScan, Change>,
+        has_succeeded: bool,
+    ) -> Vec<Change> {
+        let mut changes = match (old, new) {
+            (_, Err(obstacle)) => vec![obstacle.clone()],
+            (None, Ok(_)) => vec![ChangeKind::NoRecord.into()],
+            (Some(old), Ok(new)) => new.changes(old, has_succeeded),
+        };
+        if self.graph.is_forced && !has_succeeded {
+            changes.insert(0, ChangeKind::Forced.into());
+        }
+        changes
+    }
+
+    /// Whether these `changes` are only that temporary outputs are gone.
+    fn is_absent(&self, changes: &[Change]) -> bool {
+        self.spec().is_temporary
+            && !changes.is_empty()
+            && changes.iter().all(|change| change.kind == ChangeKind::OutputMissing)
+    }
+
+    fn is_of_other(&self, path: &Path) -> bool {
+        self.graph.producers.is_of_other(self.name(), path)
     }
 
     /// Makes the fingerprint of this task available to its dependents.
@@ -296,6 +365,18 @@ impl TrackedTask {
         })
     }
 
+    fn name(&self) -> &str {
+        &self.spec().name
+    }
+
+    fn key(&self) -> String {
+        self.graph.records.key(self.name())
+    }
+
+    fn spec(&self) -> &TaskSpec {
+        &self.node().spec
+    }
+
     fn node(&self) -> &TrackedNode {
         &self.graph.nodes[self.position]
     }
@@ -304,7 +385,7 @@ impl TrackedTask {
         self.node().spec.after.iter().map(|need| &self.graph.nodes[need])
     }
 
-    fn warn(&self, updated: std::io::Result<()>) {
+    fn warn(&self, updated: io::Result<()>) {
         if let Err(error) = updated {
             tracing::warn!(%error, task = self.name(), "cannot update the record of a task");
         }
@@ -325,34 +406,9 @@ impl TrackedNode {
     }
 }
 
-impl PendingRecord {
-    pub fn name(&self) -> &str {
-        self.task.name()
-    }
-
-    /// Records the task, which has succeeded.
-    pub fn save(self) -> Result<(), NotRecorded> {
-        let Self { task, before, _lock } = self;
-        let records = &task.graph.records;
-        // A record can only exist here if the file system has no locks.
-        if records.remove(task.name()).unwrap_or(false) {
-            return Err(NotRecorded::Concurrent);
-        }
-        let mut after = task.scan(Some(&before.record)).map_err(NotRecorded::Obstacle)?;
-        if let Some(pattern) = after.missing_outputs.first() {
-            return Err(NotRecorded::Obstacle(ChangeKind::OutputMissing.of(pattern)));
-        }
-        if let Some(path) = after.change_since(&before).or_else(|| task.change_upstream(&after)) {
-            return Err(NotRecorded::InputChanged(path));
-        }
-        let has_failed = |node: &&TrackedNode| node.is_failed_service.load(Ordering::Acquire);
-        if let Some(service) = task.upstream().find(has_failed) {
-            return Err(NotRecorded::ServiceFailed(service.spec.name.clone()));
-        }
-        after.record.migrated = false;
-        let written = records.write(&after.record);
-        task.publish(after);
-        written.map_err(NotRecorded::Write)
+impl TrackedGraph {
+    fn is_read_by_run(&self, path: &Path) -> bool {
+        self.read_by_run.contains(&Place::of_path(path))
     }
 }
 

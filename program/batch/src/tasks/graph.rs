@@ -1,9 +1,11 @@
 //! Decides when a job may be queued, and when it is omitted instead.
 //!
 //! A job waits for its [dependencies](super::dependencies), is [checked](super::checks) for being
-//! up to date, and then waits for its [services](super::services). This file connects the three
-//! stages.
+//! up to date, and then waits for its [temporary inputs](super::temporary) and its
+//! [services](super::services). This file connects these stages.
 
+use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -11,7 +13,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::oneshot;
 use tripod_os::process::reaper::{ExitStatus, Reaper};
-use tripod_runner::command::CommandOutcome;
+use tripod_runner::command::{CommandOutcome, Preparation};
 use tripod_runner::{CommandError, RunnerLimits};
 use tripod_text::printable::one_line;
 
@@ -19,10 +21,13 @@ use super::checks::Checks;
 use super::dependencies::Dependencies;
 use super::freshness::{Freshness, TrackedTask};
 use super::job::Job;
+use super::preparation::TaskPreparation;
 use super::readiness::{self, NotReady, Probe, Readiness};
 use super::services::{ServicePhase, Services};
 use super::step::{EffectOnDependents, JobStep, JobSteps};
-use super::work::BatchWork;
+use super::temporary::TemporaryOutputs;
+use super::work::{BatchWork, index_of};
+use crate::log::change::{Change, ChangeKind};
 use crate::log::journal::Journal;
 use crate::output::{Capture, ConsoleWriter, OmissionCause, Skip, TextWatch};
 
@@ -33,7 +38,12 @@ pub struct TaskGraph<'a> {
     work: &'a BatchWork,
     dependencies: Dependencies,
     pub(crate) checks: Checks,
+    temporary: TemporaryOutputs<'a>,
+    /// The removals of temporary outputs that are under way.
+    removals: FuturesUnordered<BoxFuture<'static, ()>>,
     services: Services,
+    /// The positions of the tasks that have failed.
+    failed: HashSet<usize>,
     steps: JobSteps,
     /// A probe for each service that is starting. A probe yields `None` if the service's attempt
     /// ends first.
@@ -90,7 +100,10 @@ impl<'a> TaskGraph<'a> {
             work,
             dependencies: Dependencies::of(work.tasks()),
             checks: Checks::new(limits.usual_jobs(), stderr.clone()),
+            temporary: TemporaryOutputs::of(work.tasks()),
+            removals: FuturesUnordered::new(),
             services: Services::of(work.tasks()),
+            failed: HashSet::new(),
             steps: JobSteps::new(),
             probes: FuturesUnordered::new(),
             journal,
@@ -113,6 +126,7 @@ impl<'a> TaskGraph<'a> {
                     return Some(Decision::Omit(job, OmissionCause::Stopped));
                 }
                 JobStep::Release(job) => self.release(job),
+                JobStep::RemoveOutputs(number) => self.remove_outputs(number),
                 JobStep::Admit(job) if job.finished.is_none() => {
                     self.services.admit(job, &mut self.steps);
                 }
@@ -128,12 +142,48 @@ impl<'a> TaskGraph<'a> {
         !self.steps.is_empty()
     }
 
-    fn release(&mut self, job: Job) {
+    fn release(&mut self, mut job: Job) {
+        if self.work.task(job.number).is_some_and(|task| task.refusal.is_some()) {
+            job.discard_history();
+            return self.steps.push_back(JobStep::Queue(job));
+        }
         let has_failed = job.finished.as_ref().is_some_and(|past| !past.outcome.is_success());
         match self.tracked(job.number).filter(|_| !has_failed) {
-            Some(task) => self.checks.add(job, task.clone(), false),
-            None => self.proceed(job),
+            Some(task) => self.check(job, task, false),
+            None => self.with_inputs(job).into_iter().for_each(|job| self.proceed(job)),
         }
+    }
+
+    fn check(&mut self, job: Job, task: &TrackedTask, was_locked: bool) {
+        let needs_outputs = !self.temporary.may_be_absent(job.number);
+        self.checks.add(job, task.clone(), needs_outputs, was_locked);
+    }
+
+    /// Returns `job`, unless it has to wait for temporary files.
+    fn with_inputs(&mut self, job: Job) -> Option<Job> {
+        if job.finished.is_some() { Some(job) } else { self.temporary.admit(job, &mut self.steps) }
+    }
+
+    fn remove_outputs(&mut self, number: u64) {
+        let Some((task, tracked)) = self.work.task(number).zip(self.tracked(number)) else {
+            return;
+        };
+        let recorder = self.checks.recorder.clone();
+        self.removals
+            .push(Box::pin(recorder.remove_outputs(tracked.clone(), one_line(&task.name))));
+    }
+
+    /// What has to happen just before the command of `job` starts.
+    pub(crate) fn preparation(&self, job: &Job) -> Option<Arc<dyn Preparation>> {
+        let gathering = self.work.task(job.number)?.gathering.as_ref();
+        let sources = gathering.into_iter().flat_map(|gathering| &gathering.sources);
+        let sources = sources.filter(|position| !self.failed.contains(position));
+        let preparation = TaskPreparation {
+            claim: job.claim.clone(),
+            sources: sources.filter_map(|it| self.work.tasks()[*it].tracked.clone()).collect(),
+            has_directory: gathering.is_some_and(|gathering| gathering.has_directory),
+        };
+        (job.claim.is_some() || gathering.is_some()).then(|| Arc::new(preparation) as _)
     }
 
     fn tracked(&self, number: u64) -> Option<&'a TrackedTask> {
@@ -155,12 +205,17 @@ impl<'a> TaskGraph<'a> {
         self.services.phase(number) == Some(&ServicePhase::Ready)
     }
 
-    /// Whether a check or a probe is under way.
+    /// Whether a check, a removal or a probe is under way.
     pub fn is_waiting(&self) -> bool {
-        !self.checks.is_empty() || !self.probes.is_empty()
+        self.is_busy() || !self.probes.is_empty()
     }
 
-    /// Waits until a check or a probe has ended, and applies its result. Cancel-safe.
+    /// Whether files are being checked or removed.
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.checks.is_empty() || !self.removals.is_empty()
+    }
+
+    /// Waits until one of them has ended, and applies its result. Cancel-safe.
     pub async fn wait(&mut self) {
         tokio::select! {
             biased;
@@ -170,6 +225,7 @@ impl<'a> TaskGraph<'a> {
                 }
             }
             Some((job, freshness)) = self.checks.next() => self.on_checked(job, freshness),
+            Some(()) = self.removals.next() => {}
             else => std::future::pending().await,
         }
     }
@@ -180,11 +236,15 @@ impl<'a> TaskGraph<'a> {
         match freshness {
             Freshness::Locked => {
                 self.stderr.line(format!("tripod: {name} waits for another run in this directory"));
-                return self.checks.add(job, task.clone(), true);
+                return self.check(job, task, true);
             }
             Freshness::UpToDate if job.finished.is_none() => {
                 let cause = OmissionCause::Skipped(Skip::UpToDate);
                 return self.steps.push_back(JobStep::Omit(job, cause));
+            }
+            Freshness::Absent => {
+                self.dependencies.pass(job.number, &mut self.steps);
+                return self.temporary.note_absent(job, &mut self.steps);
             }
             // The job continues. If it is up to date and has a saved result, the resumed run prints
             // that result.
@@ -192,25 +252,32 @@ impl<'a> TaskGraph<'a> {
             Freshness::NoFingerprint(obstacle) => {
                 self.stderr.line(format!("tripod: the tasks behind {name} always run: {obstacle}"));
             }
-            Freshness::Outdated { changes, record } => {
-                self.journal.outdated(job.entry, changes);
+            Freshness::Outdated { changes, claim, obstacle } => {
                 job.discard_history();
-                let reason = match &record {
-                    Err(obstacle) => Some(obstacle.to_string()),
-                    Ok(_) if self.is_quiet => None,
-                    Ok(_) => task.opaque_dependency().map(one_line).map(|other| {
-                        format!(
-                            "it is unknown what {other} reads; give that `inputs`, or inputs = []"
-                        )
-                    }),
-                };
-                if let Some(reason) = reason {
+                job.need.set_size(claim.input_bytes());
+                job.claim = Some(claim);
+                let Some(job) = self.with_inputs(job) else { return };
+                self.journal.outdated(job.entry, changes);
+                if let Some(reason) = self.reason_for_no_record(task, obstacle) {
                     self.stderr.line(format!("tripod: {name} will run again next time: {reason}"));
                 }
-                job.record = record.ok();
+                return self.proceed(job);
             }
         }
-        self.proceed(job);
+        self.with_inputs(job).into_iter().for_each(|job| self.proceed(job));
+    }
+
+    fn reason_for_no_record(&self, task: &TrackedTask, obstacle: Option<Change>) -> Option<String> {
+        match obstacle {
+            // The task is about to fail for that.
+            Some(Change { kind: ChangeKind::InputMissing, .. }) => None,
+            Some(obstacle) => Some(obstacle.to_string()),
+            None => {
+                task.opaque_dependency().filter(|_| !self.is_quiet).map(one_line).map(|other| {
+                    format!("it is unknown what {other} reads; give that `inputs`, or inputs = []")
+                })
+            }
+        }
     }
 
     fn on_probed(&mut self, probed: Probed) {
@@ -334,7 +401,8 @@ impl<'a> TaskGraph<'a> {
 
     /// Notes that a job has failed. Call this before [`ended`](Self::ended): with `may_fail`, the
     /// dependents of a service then run without it, and their results must not count as up to date.
-    pub(crate) fn note_failure(&self, number: u64) {
+    pub(crate) fn note_failure(&mut self, number: u64) {
+        self.failed.extend(self.work.task(number).map(|_| index_of(number)));
         let is_service = self.work.task(number).is_some_and(|task| task.service().is_some());
         if let Some(service) = self.tracked(number).filter(|_| is_service) {
             service.note_service_failure();
@@ -345,13 +413,14 @@ impl<'a> TaskGraph<'a> {
     /// services that no other task needs.
     pub fn ended(&mut self, number: u64, effect: EffectOnDependents) {
         self.dependencies.ended(number, effect, &mut self.steps);
+        self.temporary.ended(number, effect, &mut self.steps);
         self.services.ended(number, effect, &mut self.steps);
     }
 
     /// Omits the `queued` jobs and all jobs that wait in the graph, because the run was stopped.
     pub(crate) fn omit_waiting(&mut self, queued: impl Iterator<Item = Job>, spares_cleanup: bool) {
         let held = self.dependencies.drain(spares_cleanup);
-        let waiting = queued.chain(self.checks.drain()).chain(held);
+        let waiting = queued.chain(self.checks.drain()).chain(self.temporary.drain()).chain(held);
         self.steps.extend(waiting.map(|job| JobStep::Omit(job, OmissionCause::Stopped)));
         self.services.omit_waiting(&mut self.steps);
     }

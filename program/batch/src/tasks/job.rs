@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tripod_runner::CommandNeed;
 
-use super::freshness::PendingRecord;
+use super::freshness::Claim;
 use super::work::{BatchWork, CommandOptions};
 use crate::input::{Argument, Block};
 use crate::log::journal::{AttemptId, JobHistory};
@@ -31,8 +31,8 @@ pub struct Job {
     pub files: FileStamps,
     /// Whether the resumed run had this job, and none of its dependencies has run since.
     pub is_resumed: bool,
-    /// The lock of a task that is out of date, and the record to save after its success.
-    pub record: Option<Box<PendingRecord>>,
+    /// Set for a task with files that has to run.
+    pub(crate) claim: Option<Arc<Claim>>,
 }
 
 impl Job {
@@ -54,7 +54,8 @@ impl Job {
         // blocks differ although the commands look the same.
         let arguments =
             (argument.stdin.is_none() && !values.is_empty()).then_some(text.as_encoded_bytes());
-        let mut need = CommandNeed::new(kind, arguments, argument.size_bytes, options.memory_bytes);
+        let size_bytes = work.task(number).map_or(argument.size_bytes, |task| task.input_bytes);
+        let mut need = CommandNeed::new(kind, arguments, size_bytes, options.memory_bytes);
         need.memory_stops = history.memory_stops;
         need.is_service = flags.service;
         need.may_rerun = options.may_rerun();
@@ -71,7 +72,7 @@ impl Job {
             finished: history.finished.map(Box::new),
             files: history.files,
             is_resumed: history.is_resumed,
-            record: None,
+            claim: None,
         }
     }
 

@@ -1,5 +1,6 @@
 //! The messages between the [task graph](super::graph) and its state machines for
-//! [dependencies](super::dependencies) and [services](super::services).
+//! [dependencies](super::dependencies), [temporary files](super::temporary) and
+//! [services](super::services).
 
 use std::collections::VecDeque;
 
@@ -15,6 +16,8 @@ pub(crate) type JobSteps = VecDeque<JobStep>;
 pub(crate) enum JobStep {
     /// The dependencies are done: check whether the task is up to date.
     Release(Job),
+    /// Delete the temporary outputs of the task with this number.
+    RemoveOutputs(u64),
     /// The task has to run: start its services.
     Admit(Job),
     /// The services are ready: put the job into the backlog.

@@ -15,6 +15,7 @@ use tripod_scheduler::Priority;
 use super::freshness::TrackedTask;
 use super::positions::Positions;
 use super::readiness::Readiness;
+use super::script::ScriptRules;
 use crate::log::event::TaskFlags;
 use crate::log::journal::Naming;
 use crate::output::ComposedCommand;
@@ -60,20 +61,48 @@ pub struct NamedTask {
     pub name: String,
     /// The program for the shell.
     pub script: OsString,
-    /// How the run logs of earlier releases have this task, where that differs.
+    pub(crate) rules: ScriptRules,
+    /// In a resumed run, how the logs of earlier releases may have this task.
     pub(crate) earlier_wordings: Vec<Wording>,
     /// Variables to add to the environment.
     pub variables: Vec<(OsString, OsString)>,
+    /// Set if the script takes the outputs of the task's dependencies.
+    pub(crate) gathering: Option<Gathering>,
     pub options: CommandOptions,
     pub kind: CommandKind,
+    /// The size of the task's input, if that is known before its check.
+    pub(crate) input_bytes: Option<u64>,
     /// The positions of the task's dependencies.
     pub after: Positions,
     pub role: TaskRole,
     /// Whether the run continues after a failure of this task as if the task had succeeded.
     pub may_fail: bool,
+    pub(crate) temporary: Temporary,
+    /// Why the task fails without a start.
+    pub(crate) refusal: Option<String>,
     /// The handle for the up-to-date check; `None` if it is unknown which files the task reads and
     /// writes, or if neither this task nor any task that depends on it can be up to date.
     pub tracked: Option<TrackedTask>,
+}
+
+/// The tasks whose outputs a script gets as `"$@"`.
+#[derive(Debug)]
+pub(crate) struct Gathering {
+    /// Their positions, in the order of `after`.
+    pub(crate) sources: Vec<usize>,
+    /// A hash of their names and patterns, in that order.
+    pub(crate) order: String,
+    /// Whether the script runs in another directory than the run.
+    pub(crate) has_directory: bool,
+}
+
+/// Whether the outputs of a task are only needed by the tasks that depend on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Temporary {
+    No,
+    /// They are, but some of those tasks are not in this run.
+    Kept,
+    Removed,
 }
 
 /// The script of a task, and the variables that are added to its environment.
@@ -127,6 +156,14 @@ impl BatchWork {
     pub(crate) fn services(&self) -> impl Iterator<Item = u64> {
         let numbered = self.tasks().iter().zip(1..);
         numbered.filter_map(|(task, number)| task.service().map(|_| number))
+    }
+
+    /// The numbers of the tasks whose results may come after those of their dependents.
+    pub(crate) fn late_tasks(&self) -> impl Iterator<Item = u64> {
+        let numbered = self.tasks().iter().zip(1..);
+        let temporary =
+            numbered.filter_map(|(it, number)| (it.temporary != Temporary::No).then_some(number));
+        self.services().chain(temporary)
     }
 
     pub(crate) fn uses_service(&self, number: u64) -> bool {
@@ -184,16 +221,20 @@ impl BatchWork {
         match self {
             Self::Map { template, .. } => template.program(values, number),
             Self::Tasks { tasks, shell } => {
-                shell.program(task(tasks, number).script.clone(), Vec::new())
+                let NamedTask { script, rules, .. } = task(tasks, number);
+                rules.program(shell, script).expect("a task without a program is refused")
             }
         }
     }
 
-    /// Why the command must not run with these `values`, if one of them would become code.
-    pub fn refusal(&self, values: &Values) -> Option<String> {
+    /// Why the command must not run, for example because one of its `values` would become code.
+    pub fn refusal(&self, values: &Values, number: u64) -> Option<String> {
         match self {
             Self::Map { template, .. } => template.refusal(values),
-            Self::Tasks { .. } => None,
+            Self::Tasks { tasks, shell } => {
+                let NamedTask { script, rules, refusal, .. } = task(tasks, number);
+                refusal.clone().or_else(|| Some(rules.program(shell, script).err()?.to_string()))
+            }
         }
     }
 

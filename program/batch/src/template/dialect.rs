@@ -30,7 +30,7 @@ pub(super) fn is_plain(text: &[u8], parameters: &[OsString]) -> bool {
 
 /// Whether `$1` may mean something else somewhere in `text`: in a function, or after `shift` or
 /// `set --`.
-pub(super) fn may_change_parameters(text: &[u8]) -> bool {
+pub(crate) fn may_change_parameters(text: &[u8]) -> bool {
     let is_change =
         |word: &[u8]| matches!(word, b"shift" | b"set" | b"function" | b"source" | b"." | b"eval");
     let mut opened = text.split(|byte| *byte == b'(').skip(1);

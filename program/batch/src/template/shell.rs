@@ -91,6 +91,16 @@ impl Shell {
         Program::Script { shell: Arc::clone(bash), text: whole, parameters }
     }
 
+    /// The bash that can run `script`, and the commands to put before the script. It is `None` if
+    /// the machine has no bash, or if the user or the script needs another shell.
+    pub(crate) fn bash_for(&self, script: &[u8]) -> Option<(Arc<OsStr>, String)> {
+        if self.is_fixed {
+            return Path::new(&self.name).ends_with("bash").then(|| (self.name(), String::new()));
+        }
+        let bash = BASH.clone().filter(|_| !dialect::needs_sh(script))?;
+        Some((bash, dialect::options_for_bash(script, *IS_SH_DASH)))
+    }
+
     pub(super) fn start_for_sh(&self, program: &Program) -> Option<usize> {
         let Program::Script { shell, text, .. } = program else { return None };
         let rest = dialect::without_options(text.as_bytes());

@@ -427,6 +427,7 @@ impl Session {
             timeout: command.timeout,
             cancel_grace: command.cancel_grace,
             ends_whole: false,
+            preparation: None,
             starter: None,
         };
         let outbox = Arc::clone(&self.outbox);

@@ -15,7 +15,7 @@ use tripod_scheduler::TaskContext;
 
 use super::output;
 use crate::child::Child;
-use crate::command::{SLOT, Spec, Starter};
+use crate::command::{Program, SLOT, Spec, Starter};
 use crate::context::RunnerContext;
 use crate::error::CommandError;
 use crate::marker::{OUTER_MARKERS, marking, own_marker};
@@ -30,6 +30,16 @@ pub(super) struct RunningProcess {
     pub(super) out: pipe::Receiver,
     pub(super) err: pipe::Receiver,
     pub(super) slot: Slot,
+}
+
+/// Does the preparation of a command, if it has one, and adds the arguments that result.
+pub(super) async fn prepare(spec: &mut Spec) -> Result<(), String> {
+    let Some(preparation) = spec.preparation.take() else { return Ok(()) };
+    let prepared = tokio::task::spawn_blocking(move || preparation.prepare()).await;
+    let (Program::Script { parameters: own, .. } | Program::Words { arguments: own, .. }) =
+        &mut spec.program;
+    own.extend(prepared.map_err(|error| error.to_string())??);
+    Ok(())
 }
 
 pub(super) async fn start(

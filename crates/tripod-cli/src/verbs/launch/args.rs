@@ -280,7 +280,7 @@ impl BatchArgs {
         output.identify(identity);
     }
 
-    pub(super) fn resume(&self) -> Resume {
+    pub(crate) fn resume(&self) -> Resume {
         match (self.resume_failed, self.resume) {
             (true, _) => Resume::Failed,
             (false, true) => Resume::Unfinished,

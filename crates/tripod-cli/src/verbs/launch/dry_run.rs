@@ -5,28 +5,36 @@ use std::os::unix::ffi::OsStrExt;
 
 use tripod_text::console::say;
 use tripod_text::printable::{self, one_line};
+use tripod_text::units::plural;
 
 use tripod_batch::input::ArgumentSource;
-use tripod_batch::output::Skip;
-use tripod_batch::tasks::{BatchWork, NamedTask, index_of};
+use tripod_batch::output::SKIPS_NAMED_MAX;
+use tripod_batch::tasks::{BatchWork, Prospect, index_of, prospects};
 
 /// Prints each command as a person would type it. On a terminal, hidden characters are escaped.
 pub(super) fn print_commands(work: &BatchWork, source: ArgumentSource) -> io::Result<()> {
     let is_terminal = io::stdout().is_terminal();
     let mut out = io::BufWriter::new(io::stdout().lock());
-    let skips = skips(work.tasks());
+    let (prospects, mut skips) = (prospects(work.tasks()), 0);
     let mut batches = source.start()?;
     let mut number = 0;
     while let Some(batch) = batches.blocking_recv() {
         for argument in batch? {
             number += 1;
             let text = argument.values.text();
-            if let Some(Some(skip)) = skips.get(index_of(number)) {
-                out.flush()?;
-                say(format_args!("{} is {}", text.display(), skip.in_words()));
-                continue;
-            }
-            if let Some(reason) = work.refusal(&argument.values) {
+            if let Some(prospect) = prospects.get(index_of(number)) {
+                let is_skipped = matches!(prospect, Prospect::Skipped(_));
+                skips += usize::from(is_skipped);
+                if let Some(remark) =
+                    remark(prospect).filter(|_| !is_skipped || skips <= SKIPS_NAMED_MAX)
+                {
+                    out.flush()?;
+                    say(format_args!("{} {remark}", text.display()));
+                }
+                if !matches!(prospect, Prospect::Runs(_)) {
+                    continue;
+                }
+            } else if let Some(reason) = work.refusal(&argument.values, number) {
                 out.flush()?;
                 say(format_args!("#{number} ({}) {reason}", one_line(text)));
                 continue;
@@ -45,29 +53,21 @@ pub(super) fn print_commands(work: &BatchWork, source: ArgumentSource) -> io::Re
             out.write_all(b"\n")?;
         }
     }
-    out.flush()
+    out.flush()?;
+    if skips > SKIPS_NAMED_MAX {
+        say(format_args!("{} would be skipped in all", plural(skips, "task")));
+    }
+    Ok(())
 }
 
-/// For each task, why it would certainly be skipped. A task is never certain to be skipped if one
-/// of its dependencies runs, because that may change its inputs.
-fn skips(tasks: &[NamedTask]) -> Vec<Option<Skip>> {
-    let mut is_settled = Vec::<bool>::new();
-    for task in tasks {
-        let is_current = || task.tracked.as_ref().is_some_and(|task| task.is_up_to_date());
-        let follows_settled = task.after.iter().all(|needed| is_settled[needed]);
-        is_settled.push(follows_settled && (is_current() || task.service().is_some()));
-    }
-    // For each task, whether one of its dependents runs; `None` if it has none.
-    let mut is_needed = vec![None; tasks.len()];
-    let mut skips = vec![None; tasks.len()];
-    for (position, task) in tasks.iter().enumerate().rev() {
-        skips[position] = match task.service() {
-            Some(_) => (is_needed[position] == Some(false)).then_some(Skip::NotNeeded),
-            None => is_settled[position].then_some(Skip::UpToDate),
-        };
-        for needed in task.after.iter() {
-            *is_needed[needed].get_or_insert(false) |= skips[position].is_none();
+/// A phrase that follows the name of a task.
+fn remark(prospect: &Prospect) -> Option<String> {
+    Some(match prospect {
+        Prospect::Runs(reason) => format!("would run: {}", reason.as_ref()?),
+        Prospect::Skipped(skip) => format!("is {}", skip.in_words()),
+        Prospect::DependsOn(other) => {
+            format!("would run only if {other} writes other outputs than before")
         }
-    }
-    skips
+        Prospect::Fails(reason) => format!("cannot run: {reason}"),
+    })
 }

@@ -154,14 +154,7 @@ fn state(log: &RunLog, attempts: &[&LoggedAttempt]) -> CommandState {
 impl fmt::Display for CommandExplanation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [title, command] = [&self.title, self.command].map(one_line);
-        let state = match self.failed_dependency.filter(|_| self.state == CommandState::NotRun) {
-            Some(name) => &format!(
-                "was not run, because {} failed; `--resume-failed` runs both",
-                one_line(name)
-            ),
-            None => self.state.in_words(),
-        };
-        writeln!(f, "{title} {state}: {command}")?;
+        writeln!(f, "{title} {}: {command}", self.state_in_words())?;
         if let Some(skip) = self.skipped {
             return writeln!(f, "{}", explain_skip(skip));
         }
@@ -187,6 +180,29 @@ fn explain_skip(skip: Skip) -> &'static str {
 }
 
 impl CommandExplanation<'_> {
+    /// The state of the command, and the first reason for it.
+    pub(super) fn in_one_line(&self) -> String {
+        let reason = match (self.skipped, self.state, self.attempts.last()) {
+            (Some(skip), ..) => Some(format!("it is {}", skip.in_words())),
+            (_, CommandState::Failed, Some(last)) => Some(last.reason.clone()),
+            _ => self.changes.first().map(|change| format!("it had to run, as {change}")),
+        };
+        let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        format!("{} {}{reason}", self.title, self.state_in_words())
+    }
+
+    fn state_in_words(&self) -> String {
+        match self.failed_dependency.filter(|_| self.state == CommandState::NotRun) {
+            Some(name) => {
+                format!(
+                    "was not run, because {} failed; `--resume-failed` runs both",
+                    one_line(name)
+                )
+            }
+            None => self.state.in_words().to_owned(),
+        }
+    }
+
     fn write_stderr(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let lines = Vec::from_iter(self.stderr_tail.trim_end().lines());
         if lines.is_empty() {

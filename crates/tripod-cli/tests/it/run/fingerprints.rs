@@ -1,8 +1,8 @@
 //! Changes that must keep a task from being skipped, wherever and whenever they happen.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io::Read;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 
 use super::{await_message, interrupt, printed, read, run, start, why, write};
 use crate::harness::{PipeReader, TestDir, run_on, stderr, stdout, wait};
@@ -213,19 +213,18 @@ fn a_file_that_changes_while_a_task_runs_counts_even_if_it_changes_back() {
 }
 
 #[test]
-fn links_permissions_and_empty_directories_count() {
+fn links_and_empty_directories_count() {
     let dir = project();
     let at = |path: &str| dir.path().join(path);
     let link = |target: &str, path: &str| {
         drop(fs::remove_file(at(path)));
         symlink(target, at(path)).unwrap();
     };
-    let chmod = |path, mode| fs::set_permissions(at(path), Permissions::from_mode(mode)).unwrap();
     for path in ["src/main", "one/a.c", "two/a.c", "lib/b.c", "deep/c.c"] {
         write(&dir, path, "same");
     }
     let tasks = task("build", ": > out", "inputs = ['src', 'lib/**/*.c']\noutputs = 'out'");
-    let changes: [&dyn Fn(); 14] = [
+    let changes: [&dyn Fn(); 12] = [
         &|| link("../one", "src/common"),
         &|| link("../two", "src/common"),
         &|| write(&dir, "two/a.c", "other"),
@@ -236,8 +235,6 @@ fn links_permissions_and_empty_directories_count() {
         &|| link("nowhere", "lib/lost.c"),
         &|| link("lost.c", "lib/lost.c"),
         &|| link("../src", "two/back"),
-        &|| chmod("src/main", 0o755),
-        &|| chmod("out", 0o700),
         &|| fs::create_dir(at("src/empty")).unwrap(),
         &|| fs::rename(at("src/main"), at("src/renamed")).unwrap(),
     ];

@@ -26,7 +26,7 @@ fn a_sheet_is_read_as_people_save_it() {
 fn each_sample_goes_through_the_steps_and_only_changed_rows_run_again() {
     let script = r#"
         printf 'sample,text,note,PATH\nx,$(touch bad),,no\ny,two,,no\n' > s.csv
-        task write "$SHEET" 'echo "$text" > $sample.txt; echo wrote $sample; [ $PATH != $path ]' ', outputs = "${sample}.txt"'
+        task write "$SHEET" 'echo "$text" > $sample.txt; echo wrote $sample; [ $PATH != $path ]' ', outputs = "${sample}.txt", columns = ["text", "path"]'
         task show "$SHEET" 'cat $sample.txt' ', after = "write:${sample}"'
         t show:x; sed -i 's/,,/,new,/; s/two/three/' s.csv; t show; ls bad 2> /dev/null; :"#;
     check(script, "wrote x\n$(touch bad)\nwrote y\n$(touch bad)\nthree\n");
@@ -70,12 +70,60 @@ fn a_pattern_gives_the_parts_of_the_names_or_the_paths() {
 }
 
 #[test]
-fn a_script_file_gets_the_columns_that_it_reads() {
+fn every_column_reaches_a_program_and_counts() {
     let script = r#"
-        task a "$SHEET" 'sh step.sh'; echo 'echo $sample$data; printenv "more"' > step.sh
-        printf 'sample,data,more\nx,1,2\n' > s.csv; t a
-        echo x,3,2 >> s.csv; t a | grep -c 'uses `data`'"#;
-    check(script, "x1\n2\n1\n");
+        task a "$SHEET" 'PATH=.:$PATH step' ', inputs = "step"'; echo 'printenv data more | xargs' > step; chmod +x step
+        printf 'sample,data,more\nx,1,2\ny,5,6\n' > s.csv; t a
+        sed -i s/,2/,3/ s.csv; t a
+        echo x,4,3 >> s.csv; t a
+        task b "$SHEET" 'echo "$dtaa"'; t b | grep -c 'dtaa: '"#;
+    check(script, "1 2\n5 6\n1 3\n1 4 3\n2\n");
+}
+
+#[test]
+fn an_optional_column_may_be_empty() {
+    let script = r#"
+        task a "$SHEET" 'echo $sample $r2' ', inputs = ["${r1}", "${r2}", "raw/${r2}"]'
+        task b "$SHEET" 'echo b' ', after = "a:${control}"'
+        mkdir raw; touch 1 2 raw/2; printf 'sample,r1,r2,control\nx,1,,\ny,1,2,x\n' > s.csv; t b:x; t b:y a; touch raw/new; t a"#;
+    check(script, "b\nx\ny 2\nb\n");
+}
+
+#[test]
+fn what_is_no_sample_is_skipped_or_refused() {
+    let script = r#"
+        task a "$SHEET" 'echo $sample'
+        rows() { printf '%s\n' "$@" > s.csv; t a | xargs -d '\n' | sed 's/.*s.csv has //; s/[;:].*//'; }
+        rows $'sample\ttype' $'a\tsample' $'b\tcontrol'
+        rows '[Header],' $(seq -f key%g,1 40) '[BCLConvert_Data]' Sample,Index a,AC b,GT '[Cloud_Settings]' Version,2 '[Cloud_Data]' Project,Sample p,a
+        rows '# made today' folder,sample d,a '#d,c' '# a note' d,b
+        rows sample,data a,1 Sample,Data b,2
+        rows sample,note a, b,text
+        rows sample,data total,t.fq b,b.fq
+        rows sample,data a,1 '[batch 2],' b,2
+        rows '[Tumor_Data]' sample,data a,1 '[Normal_Data]' sample,data b,2
+        rows sample,data a,1 data,sample 2,b
+        rows sample,data a,1 'Batch 2,' b,2
+        rows sample,r1,r2 a,1,2 Controls,, b,1,2
+        rows sample,data a,1 Controls b,2
+        rows sample,reads a,1 b,2 Total:,3
+        rows sample,data a,1 '#2,1'"#;
+    let expected = "a b\na b\na b\na b\na b\ntotal b\n\
+        the heading [batch 2] between its rows\nthe heading [Normal_Data] between its rows\n\
+        a second header that differs from the first\n\
+        a row that may be a heading\na row that may be a heading\n\
+        a row with fewer columns than the header\na row that looks like a total\n\
+        a row that may be a comment\n";
+    check(script, expected);
+}
+
+#[test]
+fn a_sheet_is_relative_to_the_task_file() {
+    let script = r#"
+        task a "$SHEET" 'echo $sample'; mkdir sub; mv tasks.toml sub
+        printf 'sample\nhere\n' > s.csv; printf 'sample\nbeside\n' > sub/s.csv
+        t sub/tasks.toml; sed -i 's|"s.csv|"${PWD}/s.csv|' sub/tasks.toml; t sub/tasks.toml"#;
+    check(script, "beside\nhere\n");
 }
 
 #[test]

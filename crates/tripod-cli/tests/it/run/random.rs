@@ -7,14 +7,13 @@
 //! then.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::fs;
+use std::os::unix::fs::symlink;
 use std::process::Output;
-use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 
-use super::{read, start, write};
+use super::{read, seeds, start, write};
 use crate::harness::{PipeReader, TestDir, send, stderr, stdout, wait};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +45,6 @@ struct Task {
 #[derive(Debug, Default, Clone, Copy)]
 struct Sources {
     contents: u64,
-    is_executable: bool,
     has_second_file: bool,
     /// Which directory a link leads to, and what is in there.
     link: u64,
@@ -97,8 +95,8 @@ impl Task {
         format!(
             "[task.t{number}]\nafter = {needs:?}\nmay_fail = {may_fail}\nenv.V = {variable}\n{files}
             command = '''echo t{number} >&2; echo half > t{number}/result; {before}
-                s=t{number}/src; {{ echo {word} $V; test -x $s/a.in && echo x
-                cat $s/*.in $s/link/*.in{results}; }} | cksum > t{number}/result
+                s=t{number}/src; {{ echo {word} $V
+                cat $s/*.in $s/link/*.in{results} || true; }} | cksum > t{number}/result
                 {after}; {end}'''\n"
         )
     }
@@ -107,8 +105,7 @@ impl Task {
 impl Sources {
     fn edit(&mut self, dice: &mut Rng) {
         match dice.u64(..5) {
-            0 => self.contents ^= 1,
-            1 => self.is_executable ^= true,
+            0 | 1 => self.contents ^= 1,
             2 => self.has_second_file ^= true,
             3 => self.link ^= 1,
             _ => self.linked_contents ^= 1,
@@ -120,8 +117,6 @@ impl Sources {
         let shared = format!("shared/{number}-{}", self.link);
         write(dir, &format!("{shared}/c.in"), format!("{shared} {}", self.linked_contents));
         write(dir, &format!("t{number}/src/a.in"), self.contents.to_string());
-        let mode = if self.is_executable { 0o755 } else { 0o644 };
-        fs::set_permissions(at("a.in"), Permissions::from_mode(mode)).unwrap();
         ["b.in", "link"].iter().for_each(|name| drop(fs::remove_file(at(name))));
         symlink(format!("../../{shared}"), at("link")).unwrap();
         if self.has_second_file {
@@ -254,18 +249,7 @@ fn check(seed: u64) {
     assert_eq!(results, project.results(), "differs from a fresh copy: {story}");
 }
 
-/// Tries 40 seeds, or as many as 8 s allow. `TRIPOD_RUN_SEEDS=100..5000` tries those instead.
 #[test]
 fn after_any_history_a_run_leaves_what_a_fresh_one_does() {
-    let seeds = std::env::var("TRIPOD_RUN_SEEDS").ok().map(|range| {
-        let (first, end) = range.split_once("..").expect("a range such as 0..100");
-        first.parse().unwrap()..end.parse().unwrap()
-    });
-    let began = Instant::now();
-    let is_timed = seeds.is_none();
-    let has_time = |_: &u64| !is_timed || began.elapsed() < Duration::from_secs(8);
-    for seed in seeds.unwrap_or(0..40).take_while(has_time) {
-        eprintln!("seed {seed}");
-        check(seed);
-    }
+    seeds().for_each(check);
 }

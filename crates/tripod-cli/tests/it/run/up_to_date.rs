@@ -114,17 +114,7 @@ fn its_own_outputs_and_the_run_log_are_no_inputs() {
 }
 
 #[test]
-fn a_pattern_that_matches_nothing_is_named_and_hides_no_change() {
-    let dir = TestDir::new();
-    for (field, reason) in
-        [("inputs", "no file matches the input *.x"), ("outputs", "the output *.x is missing")]
-    {
-        for _ in 0..2 {
-            let output = run(&dir, &format!("[task.a]\ncommand = 'echo a'\n{field} = '*.x'"), &[]);
-            assert_eq!((output.status.code(), stdout(&output).as_str()), (Some(0), "a\n"));
-            assert!(stderr(&output).contains(&format!("a will run again next time: {reason}")));
-        }
-    }
+fn an_invalid_pattern_is_refused() {
     check_refused("[task.a]\ncommand = 'x'\ninputs = 'a['", &[], &["inputs: invalid pattern `a[`"]);
 }
 

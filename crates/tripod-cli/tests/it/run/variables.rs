@@ -141,14 +141,18 @@ fn an_unknown_variable_is_refused_in_every_field() {
 }
 
 #[test]
-fn stop_on_error_includes_pipes_where_the_shell_can() {
+fn a_pipeline_needs_bash_unless_its_failures_may_go_unnoticed() {
     let dir = TestDir::new();
     let tasks = "[task.a]\ncommand = 'false | cat; echo on'";
-    assert_eq!(printed(&dir, tasks, &["--shell", "bash"]), "on\n");
-    let tasks = format!("stop_on_error = true\n{tasks}");
-    let stopped = run(&dir, &tasks, &["--shell", "bash"]);
+    let stopped = run(&dir, tasks, &[]);
     assert_eq!((stopped.status.code(), stdout(&stopped).as_str()), (Some(1), ""));
-    assert_eq!(printed(&dir, &tasks.replace("false", "true"), &["--shell", "sh"]), "on\n");
+    assert!(stderr(&stopped).contains("program 1 of 2 in a pipeline has failed with exit code 1"));
+    check_refused(tasks, &["--shell", "sh"], &["-:1: task `a`: command: only bash can tell"]);
+    assert_eq!(
+        printed(&dir, &format!("{tasks}\nstop_on_error = false"), &["--shell", "sh"]),
+        "on\n"
+    );
+    check_refused("task.a.command = 'rm x; a |'", &[], &["line 1 of the script is incomplete"]);
 }
 
 #[test]
@@ -202,11 +206,11 @@ fn mistakes_in_a_matrix_and_in_the_keys_of_the_file_are_named() {
 }
 
 #[test]
-fn a_script_goes_on_after_a_failed_line_unless_the_file_says_otherwise() {
+fn a_script_ends_at_a_failed_line_unless_the_file_says_otherwise() {
     let dir = TestDir::new();
     let tasks = "[task.a]\ncommand = '''\necho one\nfalse\necho two\n'''";
-    assert_eq!(printed(&dir, tasks, &[]), "one\ntwo\n");
-    let stopped = run(&dir, &format!("stop_on_error = true\n{tasks}"), &[]);
+    assert_eq!(printed(&dir, &format!("stop_on_error = false\n{tasks}"), &[]), "one\ntwo\n");
+    let stopped = run(&dir, tasks, &[]);
     assert_eq!((stopped.status.code(), stdout(&stopped).as_str()), (Some(1), "one\n"));
 }
 

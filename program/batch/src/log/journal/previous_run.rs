@@ -1,13 +1,13 @@
 //! Reads from the log of an earlier run which commands are already done.
 //!
 //! A command is identified by its argument and its text. Equal commands are told apart by their
-//! order. So new arguments and a different order do no harm. The variables of a task must match as
-//! well.
+//! order. So new arguments and a different order do no harm. The variables and the
+//! dependencies of a task must match as well.
 //!
 //! A log can have millions of commands, so only a hash and the position of the last event are kept
 //! for each.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
@@ -244,7 +244,7 @@ impl PastEvents {
 
     /// The key that identifies a command. In an old log that lacks a `context`, the details are
     /// ignored, and the text of the command counts only with `has_numbers`.
-    fn key(&self, argument: &OsStr, command: &OsStr, details: &[String]) -> Key {
+    fn key(&self, argument: &OsStr, command: &OsStr, [details, after]: [&[String]; 2]) -> Key {
         let has_context = self.run.as_ref().is_some_and(|run| run.context.is_some());
         let mut hash = Sha256::new_with_prefix(argument.as_bytes());
         if self.has_numbers || has_context {
@@ -252,6 +252,9 @@ impl PastEvents {
         }
         for detail in details.iter().filter(|_| has_context) {
             hash = hash.chain_update([0]).chain_update(detail);
+        }
+        for dependency in BTreeSet::from_iter(after) {
+            hash = hash.chain_update([1]).chain_update(dependency);
         }
         *hash.finalize().first_chunk().expect("a hash is longer than a key")
     }
@@ -320,7 +323,7 @@ impl PastEvents {
     fn add_queued(&mut self, queued: Queued<'_>) {
         let [argument, command] =
             [queued.argument(), queued.command()].map(Option::unwrap_or_default);
-        let key = self.key(&argument, &command, &queued.details);
+        let key = self.key(&argument, &command, [&queued.details, &queued.after]);
         let Queued { number, variables_hash, .. } = queued;
         self.last_number = self.last_number.max(number);
         if self.run.as_ref().is_some_and(|run| run.has_names) {
@@ -402,13 +405,13 @@ impl PreviousRun {
         &mut self,
         argument: &OsStr,
         command: &OsStr,
-        details: &[String],
+        details_and_after: [&[String]; 2],
         variables: &Variables,
     ) -> io::Result<Option<JobHistory>> {
         if self.past.commands.is_empty() {
             return Ok(None);
         }
-        let key = self.past.key(argument, command, details);
+        let key = self.past.key(argument, command, details_and_after);
         let PastEvents { commands, variables_hashes, .. } = &mut self.past;
         let first =
             commands.partition_point(|it| (it.key, it.state != PastState::Taken) < (key, true));
@@ -534,8 +537,9 @@ mod tests {
 
     /// The number in the log, and whether the command is done.
     fn take(previous_run: &mut PreviousRun, argument: &str, command: &str) -> Option<(u64, bool)> {
-        let known =
-            previous_run.take(OsStr::new(argument), OsStr::new(command), &[], &[]).unwrap()?;
+        let known = previous_run
+            .take(OsStr::new(argument), OsStr::new(command), [&[], &[]], &[])
+            .unwrap()?;
         Some((known.entry, known.finished.is_some()))
     }
 
@@ -573,7 +577,7 @@ mod tests {
             ended(1, 3, "killed", false),
         ];
         let known = previous_run(&lines, false)
-            .take(OsStr::new("a"), OsStr::new(""), &[], &[])
+            .take(OsStr::new("a"), OsStr::new(""), [&[], &[]], &[])
             .unwrap()
             .unwrap();
         assert_eq!((known.attempts, known.memory_stops), (2, 1));
@@ -591,7 +595,8 @@ mod tests {
             again,
         ];
         let mut previous_run = previous_run(&lines, false);
-        let known = previous_run.take(OsStr::new("a"), OsStr::new(""), &[], &[]).unwrap().unwrap();
+        let known =
+            previous_run.take(OsStr::new("a"), OsStr::new(""), [&[], &[]], &[]).unwrap().unwrap();
         assert_eq!((known.entry, known.attempts, known.finished.is_some()), (1, 0, false));
         assert_eq!(take(&mut previous_run, "b", ""), Some((2, true)));
     }

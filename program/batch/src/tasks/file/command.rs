@@ -14,14 +14,13 @@ use super::reference::{self, ExpandError, ExpandedPart, Form, split_name};
 use super::value::{self, Pairs, is_name};
 use super::vars::{Scope, ValuePiece};
 use crate::log::identity::{can_be_used, used_variables};
-use crate::template::{interpreter_of, quote};
+use crate::template::{Outline, interpreter_of, quote};
 
 /// Variables that a command does not inherit, because its shell or the run sets them.
 pub(super) const NOT_INHERITED: [&str; 6] = ["_", "OLDPWD", "PWD", "SHLVL", SLOT, MARKER];
 
-/// Turns on `pipefail`. A shell that lacks this option would exit when it is set, so a subshell
-/// tries it first.
-const PIPEFAIL: &str = "(set -o pipefail) 2>/dev/null && set -o pipefail; ";
+/// In a list, this word stands for the outputs of the dependencies.
+const GATHERED: &str = "$@";
 
 /// The field `command`.
 #[derive(Debug, Default)]
@@ -35,16 +34,13 @@ pub(super) struct TaskCommand {
     /// Those of `vars` whose values are secret, and go through the environment. `--resume` compares
     /// them.
     pub(super) borrowed: Pairs,
-    stops_on_error: bool,
+    /// The words of a list, before their variables were replaced.
+    written_list: Option<String>,
 }
 
 impl TaskCommand {
     /// A string is a shell program; a list is a program and its arguments.
-    pub(super) fn read(
-        value: &Value,
-        scope: Scope<'_>,
-        stops_on_error: bool,
-    ) -> Result<Self, FieldError> {
+    pub(super) fn read(value: &Value, scope: Scope<'_>) -> Result<Self, FieldError> {
         let text = match value {
             Value::Array(_) => of_words(&value::texts(value)?, scope)?,
             value => value::text(value)?,
@@ -52,12 +48,35 @@ impl TaskCommand {
         if text.trim().is_empty() {
             return Err(FieldError::EmptyCommand);
         }
-        let stops_on_error = stops_on_error && !value.is_array();
         let vars = scope.for_script(&text);
         let assignments = vars.iter().map(|(name, value)| assignment(name, value, scope)).collect();
         let borrowed =
             vars.iter().filter(|(name, _)| needs_passing(name, scope)).cloned().collect();
-        Ok(Self { text, vars, assignments, borrowed, stops_on_error })
+        let written_list = value.is_array().then(|| value.to_string());
+        Ok(Self { text, vars, assignments, borrowed, written_list })
+    }
+
+    pub(super) fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The command as the file has it.
+    pub(super) fn written(&self) -> &str {
+        self.written_list.as_ref().unwrap_or(&self.text)
+    }
+
+    pub(super) fn is_list(&self) -> bool {
+        self.written_list.is_some()
+    }
+
+    /// Whether the script is given this variable of the file or of the matrix.
+    pub(super) fn sets(&self, name: &str) -> bool {
+        self.vars.iter().any(|(own, _)| own == name)
+    }
+
+    pub(super) fn reads_parameters(&self) -> bool {
+        let outline = Outline::of(self.text.as_bytes());
+        outline.map_or_else(|_| self.text.contains(GATHERED), |outline| outline.reads_parameters)
     }
 
     /// The variables of the environment that the task uses, with their values. These are the
@@ -72,7 +91,7 @@ impl TaskCommand {
         let operands =
             sums.flat_map(|sum| sum.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
         let names = starts.map(|rest| split_name(rest).0).chain(operands);
-        let is_own = |name: &str| self.vars.iter().any(|(own, _)| own == name);
+        let is_own = |name: &str| self.sets(name);
         let names =
             names.filter(|name| is_name(name) && !NOT_INHERITED.contains(name) && !is_own(name));
         let named = names.filter_map(|name| Some((name.into(), env::var_os(name)?)));
@@ -86,8 +105,8 @@ impl TaskCommand {
     }
 
     /// The program for `sh -c`, as a person would type it. It changes to `directory`, and runs
-    /// `exports` before the command.
-    pub(super) fn script(&self, directory: Option<&str>, exports: &str) -> String {
+    /// `exports` and `options` before the command.
+    pub(super) fn script(&self, directory: Option<&str>, exports: &str, options: &str) -> String {
         let mut script = String::new();
         if let Some(directory) = directory {
             // The prefix `./` keeps `cd` from parsing the directory as an option or searching
@@ -95,15 +114,7 @@ impl TaskCommand {
             let here = if directory.starts_with('/') { "" } else { "./" };
             script += &format!("cd {} || exit; ", quoted(&format!("{here}{directory}")));
         }
-        script += exports;
-        script += &self.assignments;
-        if self.stops_on_error {
-            if self.text.replace("||", "").contains('|') {
-                script += PIPEFAIL;
-            }
-            script += "set -e; ";
-        }
-        script + &self.text
+        script + exports + &self.assignments + options + &self.text
     }
 }
 
@@ -159,6 +170,7 @@ fn of_words(written: &[String], scope: Scope<'_>) -> Result<String, FieldError> 
             values[..position].iter().map(|it| (it.as_str(), false)).chain([(&**word, true)]);
         words.push(match word.contains("${").then(|| interpreter_of(marked)).flatten() {
             Some(interpreter) => program_text(word, interpreter, scope)?,
+            None if word == GATHERED => format!("\"{GATHERED}\""),
             None => shell_word(&parts?, scope),
         });
     }

@@ -60,6 +60,8 @@ pub(super) enum FieldError {
     NulByte(String),
     #[error("there is no `{name}` for --var to set; {remedy}")]
     UnknownVariable { name: String, remedy: String },
+    #[error("no sheet of the matrix has a column `{name}`; {remedy}")]
+    UnknownColumn { name: String, remedy: String },
     #[error("it is empty; write for example \"make -j4\" or [\"make\", \"-j4\"]")]
     EmptyCommand,
     #[error(

@@ -4,7 +4,7 @@ use super::error::FieldError;
 use super::preamble;
 
 /// Our fields, and their names in other task runners.
-const SYNONYMS: [(&str, &[&str]); 10] = [
+const SYNONYMS: [(&str, &[&str]); 11] = [
     (
         "after",
         &[
@@ -26,6 +26,7 @@ const SYNONYMS: [(&str, &[&str]); 10] = [
     ("may_fail", &["allow_failure", "continue-on-error", "ignore_error", "ignore_errors"]),
     ("outputs", &["generates", "outs", "target", "targets"]),
     ("service", &["background", "daemon", "persistent"]),
+    ("temporary", &["intermediate", "temp"]),
     ("threads", &["cores", "cpu", "cpus"]),
 ];
 
@@ -49,7 +50,7 @@ pub(super) fn unknown_field(name: &str, fields: &[&str]) -> FieldError {
 /// Suggests the entry of `names` that is most like `name`, or lists them all.
 pub(super) fn suggest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> String {
     const ALIKE: f64 = 0.7;
-    const LISTED_MAX: usize = 20;
+    const LISTED_MAX: usize = 30;
     let names: Vec<&str> = names.into_iter().collect();
     let alike = names.iter().map(|known| (strsim::jaro(name, known), known));
     let nearest = alike.filter(|(alike, _)| *alike > ALIKE).max_by(|(a, _), (b, _)| a.total_cmp(b));

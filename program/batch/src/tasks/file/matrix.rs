@@ -4,6 +4,7 @@
 //! Variables with the same source take their values from the same row or file.
 
 use std::collections::{BTreeMap, HashSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -11,8 +12,10 @@ use serde_json::Value;
 use super::error::{FieldError, SourceError};
 use super::value::{self, Pairs};
 use super::vars::Scope;
+use crate::tasks::freshness::without_dots;
 
 mod files;
+mod rows;
 mod sheet;
 
 /// The most combinations that a matrix may have. More are surely a mistake, and a short file could
@@ -26,9 +29,9 @@ pub(super) struct Combination {
     pub(super) values: Pairs,
     /// The other columns of the task's rows in sheets.
     pub(super) columns: Pairs,
-    /// The columns that have no value, because the task stands for several rows that differ in
-    /// them.
+    /// The columns in which the task's rows differ. Their values have a line for each row.
     pub(super) differing: Vec<String>,
+    pub(super) is_of_sheet: bool,
 }
 
 /// Where the values of a variable come from.
@@ -41,7 +44,11 @@ enum Source {
 /// The sources that were read, each with the names of its variables. So all tasks of a file see the
 /// same rows.
 #[derive(Debug, Default, Clone)]
-pub struct Sources(BTreeMap<(Source, Vec<String>), Found>);
+pub struct Sources {
+    /// The directory of the task file.
+    directory: PathBuf,
+    found: BTreeMap<(Source, Vec<String>), Found>,
+}
 
 type Found = Arc<[Combination]>;
 
@@ -55,9 +62,15 @@ impl Source {
 }
 
 impl Sources {
+    /// The sheets of a task file are relative to that `file`, unless it is a pipe.
+    pub(super) fn beside(file: &Path) -> Self {
+        let directory = file.parent().filter(|_| file.is_file() && !file.starts_with("/dev"));
+        Self { directory: directory.map(Path::to_owned).unwrap_or_default(), ..Self::default() }
+    }
+
     /// The paths of the sheets.
     pub fn sheets(&self) -> impl Iterator<Item = &String> {
-        self.0.keys().filter_map(|(source, _)| match source {
+        self.found.keys().filter_map(|(source, _)| match source {
             Source::Sheet(path) => Some(path),
             Source::Files(_) => None,
         })
@@ -70,7 +83,7 @@ impl Sources {
             let known = HashSet::<_>::from_iter(known.iter());
             source.read(names).is_ok_and(|now| now.iter().any(|it| !known.contains(it)))
         };
-        let name = match &self.0.iter().find(has_news)?.0.0 {
+        let name = match &self.found.iter().find(has_news)?.0.0 {
             Source::Sheet(path) => path.clone(),
             Source::Files(patterns) => patterns.join(", "),
         };
@@ -81,10 +94,10 @@ impl Sources {
 
     fn read(&mut self, source: Source, names: Vec<String>) -> Result<Found, SourceError> {
         let key = (source, names);
-        if !self.0.contains_key(&key) {
-            self.0.insert(key.clone(), key.0.read(&key.1)?);
+        if !self.found.contains_key(&key) {
+            self.found.insert(key.clone(), key.0.read(&key.1)?);
         }
-        Ok(Arc::clone(&self.0[&key]))
+        Ok(Arc::clone(&self.found[&key]))
     }
 }
 
@@ -124,7 +137,10 @@ fn factors(table: &Value, sources: &mut Sources) -> Result<Vec<Found>, FieldErro
     for (name, values) in entries {
         if values.is_object() {
             let (name, _) = value::variable(name, &"".into())?;
-            names_by_source.entry(source(&name, values)?).or_default().push(name);
+            names_by_source
+                .entry(source(&name, values, &sources.directory)?)
+                .or_default()
+                .push(name);
         } else {
             lists.push(list(name, values));
         }
@@ -133,11 +149,12 @@ fn factors(table: &Value, sources: &mut Sources) -> Result<Vec<Found>, FieldErro
     read.chain(lists).collect()
 }
 
-fn source(name: &str, table: &Value) -> Result<Source, FieldError> {
+fn source(name: &str, table: &Value, directory: &Path) -> Result<Source, FieldError> {
     let only = table.as_object().filter(|table| table.len() == 1).and_then(|it| it.iter().next());
     match only.map(|(key, value)| (key.as_str(), value)) {
         Some(("sheet", path)) => {
-            Ok(Source::Sheet(value::text(path)?.trim_start_matches("./").to_owned()))
+            let path = without_dots(&directory.join(value::text(path)?));
+            Ok(Source::Sheet(path.to_string_lossy().into_owned()))
         }
         Some(("files", patterns)) => Ok(Source::Files(value::texts(patterns)?)),
         _ => Err(FieldError::NotSource(name.to_owned())),
@@ -175,10 +192,15 @@ impl Combination {
         joined.values.extend_from_slice(&other.values);
         joined.values.sort();
         joined.differing.extend_from_slice(&other.differing);
+        joined.is_of_sheet |= other.is_of_sheet;
         for column @ (name, value) in &other.columns {
-            match self.columns.iter().find(|(own, _)| own == name) {
-                Some((_, own)) if own != value => joined.differing.push(name.clone()),
-                _ => joined.columns.push(column.clone()),
+            match joined.columns.iter_mut().find(|(own, _)| own == name) {
+                Some((_, own)) if own == value => {}
+                Some((_, own)) => {
+                    *own = format!("{own}\n{value}");
+                    joined.differing.push(name.clone());
+                }
+                None => joined.columns.push(column.clone()),
             }
         }
         joined

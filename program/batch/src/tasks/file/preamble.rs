@@ -55,7 +55,7 @@ impl Preamble {
         let mut env = resolver.table(vars::Key::Env).map_err(|error| env.problem(error))?;
         let borrowed = resolver.borrowed;
         loaded.append(&mut env);
-        let stops_on_error = stop_on_error.parse(value::switch)?;
+        let stops_on_error = stop_on_error.field.is_none() || stop_on_error.parse(value::switch)?;
         Ok(Self { vars, borrowed, env: loaded, dotenv_files, stops_on_error })
     }
 
@@ -64,7 +64,6 @@ impl Preamble {
         Scope {
             combination: &[],
             columns: &[],
-            read_columns: &[],
             vars: &self.vars,
             borrowed: &self.borrowed,
             own_env: &[],

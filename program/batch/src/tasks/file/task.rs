@@ -1,30 +1,32 @@
 //! The fields of a task.
 
-use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::path::PathBuf;
 
 use serde_json::Value;
 use tripod_machine::ledger;
 use tripod_machine::resources::{ResourceRequest, Uses};
+use tripod_os::exec::argument_bytes_max;
 use tripod_runner::{RESERVATION_BYTES_MIN, RunnerLimits};
 use tripod_text::units::{parse_duration, parse_size};
 
-use super::command::{TaskCommand, export};
+use super::command::TaskCommand;
+use super::data_flow::Reading;
 use super::error::{FieldError, Problem};
 use super::matrix::{Combination, Sources};
+use super::names::Selection;
 use super::preamble::Preamble;
 use super::reference::{ExpandError, split_name};
 use super::syntax::{Field, TaskEntry};
 use super::value::{self, Pairs, switch, text, texts};
 use super::vars::{Borrowed, Scope};
 use super::{hint, matrix};
-use crate::log::identity::texts_of;
-use crate::tasks::freshness::{FileSet, TaskSpec, Tracking, without_dots};
+use crate::tasks::freshness::{DeclaredFiles, FileSet, Tracking, without_dots};
 use crate::tasks::positions::Positions;
 use crate::tasks::readiness::Readiness;
-use crate::tasks::work::{CommandOptions, Service, TaskRole, Wording};
-use crate::template::Shell;
+use crate::tasks::script::ScriptRules;
+use crate::tasks::work::{CommandOptions, Service, TaskRole};
+
+mod wording;
 
 const FIELDS: &[&str] = &[
     "command",
@@ -40,12 +42,16 @@ const FIELDS: &[&str] = &[
     "directory",
     "env",
     "matrix",
+    "columns",
     "inputs",
     "outputs",
+    "temporary",
+    "incremental",
     "service",
     "ready",
     "always",
     "may_fail",
+    "stop_on_error",
     "description",
 ];
 
@@ -68,12 +74,22 @@ pub(super) struct FileTask {
     pub(super) name: String,
     /// For a task of a matrix, the name that all tasks of that matrix share.
     pub(super) family: Option<String>,
+    /// The task's values from its matrix.
+    pub(super) values: Pairs,
     pub(super) line: usize,
     /// The names of the task's dependencies. `after_line` is the line that lists them.
     pub(super) after: Vec<String>,
     pub(super) after_line: usize,
     /// The positions of the task's dependencies, once the tasks are [sorted](super::order::sort).
     pub(super) needs: Positions,
+    /// The same in the order of `after`, if the task is a group or gathers.
+    pub(super) listed: Vec<usize>,
+    /// The entries of `after` that stand for any number of tasks.
+    pub(super) selections: Vec<Selection>,
+    /// The tasks whose outputs are among the inputs.
+    pub(super) reads: Vec<Reading>,
+    /// Whether the command takes the outputs of the dependencies as `"$@"`.
+    pub(super) gathers: bool,
     pub(super) options: CommandOptions,
     pub(super) description: String,
     /// Whether the task has no command, and so only stands for its dependencies.
@@ -83,14 +99,20 @@ pub(super) struct FileTask {
     pub(super) is_service: bool,
     pub(super) is_always: bool,
     pub(super) may_fail: bool,
+    pub(super) is_temporary: bool,
+    is_incremental: bool,
+    /// Whether a task depends on this one that the run does not wait for.
+    pub(super) has_other_users: bool,
+    pub(super) rules: ScriptRules,
     /// Problems with variables that are not set, or with the source of a matrix. They count only if
     /// the task is selected to run.
     pub(super) unset: Vec<Problem>,
+    /// Why the task must not run.
+    pub(super) refusal: Option<String>,
     ready: Option<Readiness>,
-    /// The files that the task reads. An empty set means that it reads no files, and `None` that
-    /// this is unknown.
-    inputs: Option<FileSet>,
-    outputs: FileSet,
+    pub(super) files: DeclaredFiles,
+    /// Whether it is known which files the task reads, even if there are none.
+    has_inputs: bool,
     command: TaskCommand,
     /// The command with the values of all `vars` written in. It is never shown or stored.
     plain_command: TaskCommand,
@@ -98,6 +120,8 @@ pub(super) struct FileTask {
     borrowed: Pairs,
     directory: Option<String>,
     env: Pairs,
+    /// The other cells of the task's rows in sheets.
+    columns: Pairs,
 }
 
 impl FileTask {
@@ -112,7 +136,7 @@ impl FileTask {
     ) -> Result<Vec<Self>, Vec<Problem>> {
         let scope = context.preamble.scope();
         let Some(field) = entry.fields.iter().find(|field| field.name == "matrix") else {
-            return Ok(vec![Self::one(entry, scope, context)?]);
+            return Ok(vec![Self::one(entry, scope, None, context)?]);
         };
         let combinations = match matrix::combinations(&field.value, scope, sources) {
             Ok(combinations) => combinations,
@@ -122,25 +146,18 @@ impl FileTask {
             }
             Err(error) => return Err(vec![problem(entry, field, &error)]),
         };
-        let has_columns = combinations.iter().any(|it| !it.columns.is_empty());
-        let of_scripts = if has_columns { names_in_scripts(entry) } else { Vec::new() };
-        let is_used = |column: &&String| {
-            of_scripts.contains(column)
-                || entry.fields.iter().any(|it| references(&it.value.to_string()).contains(column))
-        };
-        let read = |Combination { values, columns, differing }: &Combination| {
-            if let Some(column) = differing.iter().find(is_used).cloned() {
-                let task = matrix::name(&entry.name, values);
-                return Err(vec![problem(
-                    entry,
-                    field,
-                    &FieldError::DifferingRows { column, task },
-                )]);
+        let used =
+            Vec::from_iter(entry.fields.iter().flat_map(|it| references(&it.value.to_string())));
+        let read = |Combination { values, columns, differing, is_of_sheet }: &Combination| {
+            if let Some(column) = differing.iter().find(|name| used.contains(name)).cloned() {
+                let error =
+                    FieldError::DifferingRows { column, task: matrix::name(&entry.name, values) };
+                return Err(vec![problem(entry, field, &error)]);
             }
-            let columns = columns.iter().filter(|(name, _)| !differing.contains(name));
-            let columns = &Vec::from_iter(columns.cloned());
-            let scope = Scope { combination: values, columns, read_columns: &of_scripts, ..scope };
-            Self::one(entry, scope, context)
+            let single = columns.iter().filter(|(name, _)| !differing.contains(name));
+            let scope =
+                Scope { combination: values, columns: &Vec::from_iter(single.cloned()), ..scope };
+            Self::one(entry, scope, is_of_sheet.then_some(columns), context)
         };
         combinations.iter().map(read).collect()
     }
@@ -158,15 +175,23 @@ impl FileTask {
         }
     }
 
+    /// `columns` are those of the task's rows, if it has a sheet.
     fn one(
         entry: &TaskEntry,
         scope: Scope<'_>,
+        columns: Option<&Pairs>,
         context: FileContext<'_>,
     ) -> Result<Self, Vec<Problem>> {
         let TaskEntry { name, line, fields } = entry;
         let mut task = Self {
             name: matrix::name(name, scope.combination),
             family: (!scope.combination.is_empty()).then(|| name.clone()),
+            values: scope.combination.to_vec(),
+            columns: columns.cloned().unwrap_or_default(),
+            rules: ScriptRules {
+                stops_on_error: context.preamble.stops_on_error,
+                needs_variables: columns.is_some(),
+            },
             line: *line,
             after_line: *line,
             options: context.options,
@@ -188,8 +213,16 @@ impl FileTask {
             // A service would otherwise keep the units of `--use` from the tasks that need it.
             task.options.uses = Uses::default();
         }
-        if let Some(text) = task.contradiction() {
-            problems.push(Problem { line: *line, text: format!("task `{name}`: {text}") });
+        let of_task = |text: &str| Problem { line: *line, text: format!("task `{name}`: {text}") };
+        problems.extend(task.contradiction().map(of_task));
+        let is_too_long = |(name, value): &&(String, String)| {
+            name.len() + value.len() + 1 >= argument_bytes_max()
+        };
+        if let Some((column, _)) = task.columns.iter().find(is_too_long).filter(|_| !task.is_group)
+        {
+            task.unset.push(of_task(&format!(
+                "the column `{column}` is too long for a variable; list the needed ones in `columns`"
+            )));
         }
         if problems.is_empty() { Ok(task) } else { Err(problems) }
     }
@@ -203,11 +236,17 @@ impl FileTask {
                 Some("`ready` is for services; add service = true")
             }
             (true, true) => Some("a service cannot be `always`; remove one of them"),
-            (true, _) if !self.outputs.is_empty() => {
+            (true, _) if !self.files.outputs.is_empty() => {
                 Some("a service is never up to date; remove `outputs`")
             }
             (_, true) if self.has_files() => {
                 Some("a task with `always` is never up to date; remove `inputs` and `outputs`")
+            }
+            _ if (self.is_temporary || self.is_incremental)
+                && self.files.outputs.is_empty()
+                && self.unset.is_empty() =>
+            {
+                Some("`temporary` and `incremental` are about its `outputs`; declare them")
             }
             _ => None,
         }
@@ -222,15 +261,18 @@ impl FileTask {
     ) -> Vec<Problem> {
         let mut problems = Vec::new();
         let mut own_env = Pairs::new();
-        // Set `env` first, because the other fields see its variables. Set `ready` last, because
-        // its command runs in `directory`.
+        // Set `env` first, because the other fields see its variables. Set the commands last,
+        // because `directory` and `stop_on_error` apply to them.
         let mut fields: Vec<_> = entry.fields.iter().collect();
-        fields.sort_by_key(|field| (field.name != "env", field.name == "ready"));
+        fields.sort_by_key(|it| (it.name != "env", it.name == "command", it.name == "ready"));
         for field in fields {
             match self.set(field, Scope { own_env: &own_env, ..scope }, context) {
                 Ok(()) if field.name == "env" => own_env.clone_from(&self.env),
                 Ok(()) => {}
-                Err(error @ FieldError::Expand(ExpandError::Unset(_))) if field.name != "after" => {
+                Err(
+                    error @ (FieldError::Expand(ExpandError::Unset(_))
+                    | FieldError::UnknownColumn { .. }),
+                ) if field.name != "after" => {
                     self.unset.push(problem(entry, field, &error));
                 }
                 Err(error) => problems.push(problem(entry, field, &error)),
@@ -245,26 +287,23 @@ impl FileTask {
         scope: Scope<'_>,
         context: FileContext<'_>,
     ) -> Result<(), FieldError> {
-        let stops_on_error = context.preamble.stops_on_error;
         let filled = || scope.fill(&field.value);
         match field.name.as_str() {
             "matrix" => {}
             "description" => self.description = text(&field.value)?,
             "env" => self.env = scope.fill_env(value::variables(&field.value)?)?,
-            "command" => {
-                self.command = TaskCommand::read(&field.value, scope, stops_on_error)?;
-                self.borrowed.extend(self.command.borrowed.clone());
-                let plain = Scope { borrowed: &Borrowed::new(), ..scope };
-                self.plain_command = TaskCommand::read(&field.value, plain, stops_on_error)?;
-            }
+            "command" => self.set_command(&field.value, scope)?,
             "ready" if field.value.is_object() => self.ready = Some(readiness(&filled()?)?),
             "ready" => {
-                let command = TaskCommand::read(&field.value, scope, stops_on_error)?;
-                let script = command.script(self.directory.as_deref(), "");
+                let command = TaskCommand::read(&field.value, scope)?;
+                let options = if self.rules.stops_on_error { "set -e; " } else { "" };
+                let script = command.script(self.directory.as_deref(), "", options);
                 self.borrowed.extend(command.borrowed);
                 self.ready = Some(Readiness::Command(script.into()));
             }
-            "after" => (self.after, self.after_line) = (texts(&filled()?)?, field.line),
+            "after" => {
+                (self.after, self.after_line) = (present(&field.value, scope, ':')?, field.line)
+            }
             "priority" => self.options.priority = text(&filled()?)?.parse()?,
             "memory" => self.options.memory_bytes = Some(memory(&filled()?, context.limits)?),
             "use" => self.options.uses = context.ledger.uses(&requests(&filled()?)?)?,
@@ -273,15 +312,56 @@ impl FileTask {
             "retries" => self.options.retries = value::number(&filled()?)?,
             "rerun" => self.options.rerun = Some(switch(&filled()?)?),
             "no_rerun" => self.options.rerun = switch(&filled()?)?.then_some(false),
-            "directory" => self.directory = Some(text(&filled()?)?),
-            "inputs" => self.inputs = Some(FileSet::parse(texts(&filled()?)?)?),
-            "outputs" => self.outputs = FileSet::parse(texts(&filled()?)?)?,
+            "directory" => {
+                let directory = self.directory.insert(text(&filled()?)?);
+                self.files.directory = without_dots(directory.as_ref());
+            }
+            "columns" => self.keep_columns(&texts(&field.value)?)?,
+            "inputs" => {
+                self.files.inputs = FileSet::parse(present(&field.value, scope, '/')?)?;
+                self.has_inputs = true;
+            }
+            "outputs" => self.files.outputs = FileSet::parse(present(&field.value, scope, '/')?)?,
+            "temporary" => self.is_temporary = switch(&filled()?)?,
+            "incremental" => self.is_incremental = switch(&filled()?)?,
+            "stop_on_error" => self.rules.stops_on_error = switch(&filled()?)?,
             "service" => self.is_service = switch(&filled()?)?,
             "always" => self.is_always = switch(&filled()?)?,
             "may_fail" => self.may_fail = switch(&filled()?)?,
             name => return Err(hint::unknown_field(name, FIELDS)),
         }
         Ok(())
+    }
+
+    fn set_command(&mut self, value: &Value, scope: Scope<'_>) -> Result<(), FieldError> {
+        self.command = TaskCommand::read(value, scope)?;
+        self.borrowed.extend(self.command.borrowed.clone());
+        self.plain_command =
+            TaskCommand::read(value, Scope { borrowed: &Borrowed::new(), ..scope })?;
+        self.gathers = self.command.reads_parameters();
+        if value.is_array() {
+            self.rules = ScriptRules::default();
+        }
+        Ok(())
+    }
+
+    fn keep_columns(&mut self, names: &[String]) -> Result<(), FieldError> {
+        let known = || self.columns.iter().map(|(name, _)| name.as_str());
+        if let Some(name) = names.iter().find(|name| !known().any(|own| own == *name)) {
+            let remedy = hint::suggest(name, known());
+            return Err(FieldError::UnknownColumn { name: name.clone(), remedy });
+        }
+        self.columns.retain(|(name, _)| names.contains(name));
+        Ok(())
+    }
+
+    /// The positions of all tasks that come before this one.
+    pub(super) fn before(&self) -> Positions {
+        self.needs.iter().chain(self.reads.iter().map(|reading| reading.position)).collect()
+    }
+
+    pub(super) fn command_text(&self) -> &str {
+        self.command.text()
     }
 
     /// The name in the file, without the values of a matrix.
@@ -299,12 +379,11 @@ impl FileTask {
     }
 
     fn has_files(&self) -> bool {
-        self.inputs.as_ref().is_some_and(|inputs| !inputs.is_empty()) || !self.outputs.is_empty()
+        !self.files.inputs.is_empty() || !self.files.outputs.is_empty()
     }
 
     pub(super) fn input_files(&self) -> Vec<PathBuf> {
-        let directory = without_dots(self.directory.as_deref().unwrap_or_default().as_ref());
-        self.inputs.iter().flat_map(|inputs| inputs.files(&directory)).collect()
+        self.files.inputs.files(&self.files.directory)
     }
 
     pub(super) fn tracking(&self) -> Tracking {
@@ -313,104 +392,30 @@ impl FileTask {
             _ if self.has_files() => Tracking::Recorded,
             // A task with `may_fail` is not transparent: without a record, its fingerprint would be
             // the same after a failure.
-            Self { inputs: Some(_), may_fail: false, .. } => Tracking::Transparent,
+            Self { has_inputs: true, may_fail: false, .. } => Tracking::Transparent,
             _ => Tracking::Opaque,
         }
     }
+}
 
-    /// Converts this task into the spec for its up-to-date check, which stores only hashes.
-    pub(super) fn into_spec(self, preamble: &Preamble, shell: &Shell) -> TaskSpec {
-        let Wording { script, variables } = self.plain_wording(preamble);
-        let is_own = |name: &OsString| variables.iter().any(|(own, _)| own == name);
-        TaskSpec {
-            tracking: self.tracking(),
-            name: self.name,
-            shell: shell.name(),
-            inherited: self
-                .plain_command
-                .inherited(&script)
-                .filter(|(name, _)| !is_own(name))
-                .collect(),
-            script,
-            variables,
-            directory: without_dots(self.directory.unwrap_or_default().as_ref()),
-            inputs: self.inputs.unwrap_or_default(),
-            outputs: self.outputs,
-            after: self.needs,
-        }
-    }
-
-    /// The program for `sh -c`, and the variables that are added to its environment.
-    ///
-    /// The values of `env`, and those that `vars` takes from the environment, are not in the
-    /// script: every user can read the arguments of a process, and the script is shown and logged.
-    pub(super) fn wording(&self, preamble: &Preamble) -> Wording {
-        let borrowed = BTreeMap::from_iter(
-            self.borrowed.iter().map(|(name, value)| (name.into(), value.into())),
-        );
-        let mut variables = self.variables(preamble);
-        variables.retain(|(name, _)| !borrowed.contains_key(name));
-        variables.extend(borrowed);
-        Wording { script: self.script(&self.command, export_name), variables }
-    }
-
-    /// How the run logs of earlier releases have this task, where that differs.
-    pub(super) fn earlier_wordings(&self, preamble: &Preamble) -> Vec<Wording> {
-        let differs = self.script(&self.command, export_name)
-            != self.script(&self.plain_command, export_name);
-        let with_vars = differs.then(|| self.plain_wording(preamble));
-        let with_env = (!self.env.is_empty()).then(|| Wording {
-            script: self.script(&self.plain_command, export),
-            variables: Vec::new(),
-        });
-        with_vars.into_iter().chain(with_env).collect()
-    }
-
-    fn plain_wording(&self, preamble: &Preamble) -> Wording {
-        Wording {
-            script: self.script(&self.plain_command, export_name),
-            variables: self.variables(preamble),
-        }
-    }
-
-    /// The variables of the whole file, and the task's own.
-    fn variables(&self, preamble: &Preamble) -> Vec<(OsString, OsString)> {
-        let is_own = |name: &String| self.env.iter().any(|(own, _)| own == name);
-        let shared = preamble.env.iter().filter(|(name, _)| !is_own(name));
-        let all = shared.chain(self.env.iter().map(|(name, value)| (name, value)));
-        all.map(|(name, value)| (name.into(), value.into())).collect()
-    }
-
-    fn script(&self, command: &TaskCommand, export: fn(&str, &str) -> String) -> OsString {
-        let exports: String = self.env.iter().map(|(name, value)| export(name, value)).collect();
-        command.script(self.directory.as_deref(), &exports).into()
-    }
+/// The texts of a list, except those that end in nothing because a variable is empty, as an optional
+/// column may be. `separator` comes before the last part of such a text.
+fn present(value: &Value, scope: Scope<'_>, separator: char) -> Result<Vec<String>, FieldError> {
+    let is_open = |text: &str| text.is_empty() || text.ends_with(separator);
+    let pairs = texts(value)?.into_iter().zip(texts(&scope.fill(value)?)?);
+    let is_meant = |(written, filled): &(String, String)| {
+        // The value of a variable may be a directory with its slash.
+        let last = written.rsplit_once("${").map(|(_, name)| format!("${{{name}"));
+        let is_empty = |last: String| scope.fill(&last.into()).is_ok_and(|it| it == "");
+        !(is_open(filled) && !is_open(written) && last.is_some_and(is_empty))
+    };
+    Ok(pairs.filter(is_meant).map(|(_, filled)| filled).collect())
 }
 
 /// The names that `text` has as `$name` or `${name`.
 fn references(text: &str) -> Vec<String> {
     let starts = text.split('$').skip(1).map(|rest| rest.trim_start_matches(['{', '#']));
     starts.map(|rest| split_name(rest).0.to_owned()).collect()
-}
-
-/// The variables that the script files of a task may read: as `$name`, or as in
-/// `os.environ["name"]`.
-fn names_in_scripts(entry: &TaskEntry) -> Vec<String> {
-    let texts_in = |name: &str| {
-        let field = entry.fields.iter().find(|field| field.name == name);
-        field.and_then(|field| texts(&field.value).ok()).unwrap_or_default().join(" ")
-    };
-    let scripts = texts_of(texts_in("command").as_ref(), texts_in("directory").as_ref());
-    let mut names = Vec::new();
-    for script in scripts.iter().skip(1).map(|bytes| String::from_utf8_lossy(bytes)) {
-        names.extend(references(&script));
-        names.extend(script.split(['"', '\'']).filter(|it| value::is_name(it)).map(String::from));
-    }
-    names
-}
-
-fn export_name(name: &str, _value: &str) -> String {
-    format!("export {name}; ")
 }
 
 fn problem(entry: &TaskEntry, field: &Field, error: &FieldError) -> Problem {

@@ -158,8 +158,6 @@ pub(super) struct Scope<'a> {
     pub(super) combination: &'a [(String, String)],
     /// The other columns of the task's rows in sheets.
     pub(super) columns: &'a [(String, String)],
-    /// The names of the columns that the task's script files read.
-    pub(super) read_columns: &'a [String],
     pub(super) vars: &'a VariableValues,
     pub(super) borrowed: &'a Borrowed,
     pub(super) own_env: &'a [(String, String)],
@@ -214,14 +212,13 @@ impl Scope<'_> {
         written.into_iter().map(fill).collect()
     }
 
-    /// The variables to give to `script`: the values of the matrix, and the columns and `vars` that
-    /// the script names. So a changed variable affects only the tasks that use it.
+    /// The variables to set in `script`: the values of the matrix, and the columns and `vars` that
+    /// the script names. So a change to `vars` affects only the tasks that use it.
     pub(super) fn for_script(&self, script: &str) -> Pairs {
         let words = script.split(|letter| !is_in_name(letter));
         let names = words.chain(self.combination.iter().map(|(name, _)| name.as_str()));
         let found = names.filter_map(|name| self.var(name).map(|value| (name.to_owned(), value)));
-        let columns = self.columns.iter().filter(|(name, _)| self.read_columns.contains(name));
-        columns.cloned().chain(found).collect::<VariableValues>().into_iter().collect()
+        found.collect::<VariableValues>().into_iter().collect()
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufRead, BufReader};
+use std::ops::Not;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -25,15 +26,18 @@ pub(super) type FileStates = BTreeMap<PathBuf, FileState>;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Digest {
     sha256: String,
-    /// The permissions of a regular file. Old records lack both this field and `link`.
+    /// The permissions in a record of version 1. They are kept for its fingerprint.
     #[serde(skip_serializing_if = "Option::is_none")]
-    mode: Option<u32>,
+    pub(super) mode: Option<u32>,
     /// The target of a link to a regular file.
     #[serde(skip_serializing_if = "Option::is_none")]
     link: Option<String>,
     /// `INODE:BYTES:MTIME:CTIME`. As long as the file has this stamp, it has these contents.
     #[serde(skip_serializing_if = "Option::is_none")]
     stamp: Option<String>,
+    /// Whether the file is an output that the task was seen to create.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) is_created: bool,
 }
 
 /// A file as it was seen at one moment of this run.
@@ -54,21 +58,21 @@ struct Inode {
 }
 
 impl Digest {
-    /// The properties of the file that can affect a task.
+    /// What a fingerprint has of the file.
     pub(super) fn identity(&self) -> (&str, Option<u32>, Option<&str>) {
         (&self.sha256, self.mode, self.link.as_deref())
     }
 
-    /// Whether this digest equals `old` in all fields that `old` has.
-    pub(super) fn matches(&self, old: &Self) -> bool {
-        match old.mode {
-            Some(_) => self.identity() == old.identity(),
-            None => self.sha256 == old.sha256,
-        }
+    pub(super) fn matches(&self, other: &Self) -> bool {
+        (&self.sha256, &self.link) == (&other.sha256, &other.link)
     }
 }
 
 impl FileState {
+    pub(super) fn bytes(&self) -> u64 {
+        self.inode.map_or(0, |inode| inode.bytes)
+    }
+
     /// Whether the file was written or replaced, even with the same contents.
     pub(super) fn was_written_since(&self, old: &Self) -> bool {
         let Some((new, old)) = self.inode.zip(old.inode) else { return false };
@@ -112,6 +116,11 @@ pub(super) fn of_files<'a>(
     files.map(look).collect()
 }
 
+/// Whether the file at `path` has the `known` contents.
+pub(super) fn is_at(known: &Digest, path: &Path) -> bool {
+    of_file(SystemTime::now(), path, Some(known)).is_ok_and(|file| file.digest.matches(known))
+}
+
 pub(super) fn by_name(files: &FileStates) -> Digests {
     files.iter().map(|(path, file)| (name_of(path), file.digest.clone())).collect()
 }
@@ -122,7 +131,7 @@ pub(super) fn name_of(path: &Path) -> String {
     path.to_str().map_or_else(escaped, str::to_owned)
 }
 
-pub(super) fn of_bytes(bytes: &[u8]) -> String {
+pub(crate) fn of_bytes(bytes: &[u8]) -> String {
     hex(&Sha256::digest(bytes))
 }
 
@@ -131,7 +140,11 @@ pub(super) fn of_parts(parts: &impl Serialize) -> String {
     of_bytes(&serde_json::to_vec(parts).expect("JSON can hold all of these"))
 }
 
-fn of_file(now: SystemTime, path: &Path, known: Option<&Digest>) -> io::Result<FileState> {
+pub(super) fn of_file(
+    now: SystemTime,
+    path: &Path,
+    known: Option<&Digest>,
+) -> io::Result<FileState> {
     let own = fs::symlink_metadata(path)?;
     let target = own.is_symlink().then(|| fs::read_link(path)).transpose()?;
     let metadata = if target.is_some() { fs::metadata(path).ok() } else { Some(own) };
@@ -146,10 +159,9 @@ fn of_file(now: SystemTime, path: &Path, known: Option<&Digest>) -> io::Result<F
         Some(known) => known.sha256.clone(),
         None => of_contents(path)?,
     };
-    let mode = Some(metadata.mode() & 0o7777);
     let link = target.as_deref().map(name_of);
     Ok(FileState {
-        digest: Digest { sha256, mode, link, stamp },
+        digest: Digest { sha256, link, stamp, ..Digest::default() },
         inode: Some(Inode::of(&metadata)),
     })
 }
@@ -175,7 +187,8 @@ fn stamp(now: SystemTime, file: &Metadata) -> Option<String> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
 #[cfg(test)]

@@ -7,6 +7,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
+
+use super::place::{PatternPart, Place};
 use crate::log::location::PROJECT_DIR;
 
 /// Directories that change all the time. Only a pattern that spells out their name enters them.
@@ -15,10 +18,11 @@ const SKIPPED: [&str; 2] = [".git", PROJECT_DIR];
 const ALTERNATIVES_MAX: usize = 1000;
 
 /// A list of patterns, in which a later pattern overrules the earlier ones.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
+#[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct FileSet(Vec<Pattern>);
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Pattern {
     text: String,
     /// Whether the pattern begins with `!`.
@@ -27,18 +31,11 @@ struct Pattern {
     paths: Vec<Vec<PatternPart>>,
 }
 
-#[derive(Debug)]
-enum PatternPart {
-    Name(OsString),
-    Wildcard(glob::Pattern),
-    /// `**`: any number of directories.
-    Deep,
-}
-
 /// The paths that a [`FileSet`] matches.
 #[derive(Debug, Default)]
 pub(super) struct MatchedPaths {
-    /// The matched paths. Directories are among them only if they are empty.
+    /// The matched paths. Unless they are [entries](FileSet::entries), directories are among them
+    /// only if they are empty.
     matches: BTreeMap<PathBuf, Match>,
     /// The patterns that match nothing, not even an empty directory.
     pub(super) unmatched: Vec<String>,
@@ -93,15 +90,73 @@ impl FileSet {
     }
 
     pub(crate) fn try_files(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
-        Ok(self.find(directory).map_err(io::Error::other)?.files().cloned().collect())
+        Ok(self.find(directory)?.files().cloned().collect())
     }
 
     /// Finds the paths that the patterns match, relative to `directory`. An empty `directory` means
     /// the working directory.
     pub(super) fn find(&self, directory: &Path) -> Result<MatchedPaths, Unreadable> {
+        self.search(directory, false)
+    }
+
+    /// Finds all that would have to be removed for the patterns to match nothing: files, links and
+    /// directories. It leaves out what a link leads to, and the repositories of git.
+    pub(super) fn entries(&self, directory: &Path) -> Result<MatchedPaths, Unreadable> {
+        self.search(directory, true)
+    }
+
+    /// The paths to give to a program, in the order of the patterns. A directory that a pattern
+    /// names stays one path.
+    pub(super) fn arguments(&self, directory: &Path) -> Result<Vec<PathBuf>, Unreadable> {
+        let mut arguments = Vec::new();
+        for parts in self.including().flat_map(|pattern| &pattern.paths) {
+            if let (path, []) = named_path(directory, parts) {
+                arguments.extend(path.exists().then_some(path));
+            } else {
+                let (mut search, all) = (Search::default(), self.find(directory)?);
+                search.start(directory, parts)?;
+                let found = MatchedPaths { matches: search.matches, unmatched: Vec::new() };
+                arguments.extend(found.files().filter(|path| all.has(path)).cloned());
+            }
+        }
+        Ok(arguments)
+    }
+
+    /// The folders that are sure to hold the files, as far as the patterns spell them out.
+    pub(super) fn folders(&self, directory: &Path) -> Vec<PathBuf> {
+        let folder = |pattern: &Pattern, parts| match named_path(directory, parts) {
+            (path, []) if !pattern.text.ends_with('/') => path.parent().map(Path::to_owned),
+            (path, _) => Some(path),
+        };
+        let each = self.including().flat_map(|it| it.paths.iter().map(move |parts| (it, parts)));
+        each.filter_map(|(pattern, parts)| folder(pattern, parts)).collect()
+    }
+
+    /// Whether a pattern without a wildcard is just `path`.
+    pub(super) fn spells(&self, directory: &Path, path: &Path) -> bool {
+        let mut all = self.including().flat_map(|pattern| &pattern.paths);
+        all.any(|parts| matches!(named_path(directory, parts), (named, []) if named == path))
+    }
+
+    /// A place for each alternative of each pattern.
+    pub(crate) fn places(&self, directory: &Path) -> Vec<Place> {
+        let (mut places, mut excluded) = (Vec::new(), Vec::new());
+        for pattern in self.0.iter().rev() {
+            let later = if pattern.excludes { Vec::new() } else { excluded.clone() };
+            let own = pattern.paths.iter().map(|it| Place::new(directory, it, later.clone()));
+            if pattern.excludes { excluded.extend(own) } else { places.extend(own) }
+        }
+        places
+    }
+
+    fn including(&self) -> impl Iterator<Item = &Pattern> {
+        self.0.iter().filter(|pattern| !pattern.excludes)
+    }
+
+    fn search(&self, directory: &Path, wants_entries: bool) -> Result<MatchedPaths, Unreadable> {
         let mut found = MatchedPaths::default();
         for pattern in &self.0 {
-            let mut search = Search::default();
+            let mut search = Search { wants_entries, ..Search::default() };
             pattern.paths.iter().try_for_each(|parts| search.start(directory, parts))?;
             if pattern.excludes {
                 found.matches.retain(|path, _| !search.matches.contains_key(path));
@@ -117,6 +172,34 @@ impl FileSet {
     }
 }
 
+impl TryFrom<Vec<String>> for FileSet {
+    type Error = PatternError;
+
+    fn try_from(patterns: Vec<String>) -> Result<Self, PatternError> {
+        Self::parse(patterns)
+    }
+}
+
+impl From<FileSet> for Vec<String> {
+    fn from(set: FileSet) -> Self {
+        set.0.into_iter().map(|pattern| pattern.text).collect()
+    }
+}
+
+/// The path that `parts` spell out before their first wildcard, and the parts from there on.
+fn named_path<'a>(directory: &Path, parts: &'a [PatternPart]) -> (PathBuf, &'a [PatternPart]) {
+    let names = parts.iter().map_while(PatternPart::name);
+    let mut path = directory.to_owned();
+    path.extend(names.clone());
+    (path, &parts[names.count()..])
+}
+
+impl From<Unreadable> for io::Error {
+    fn from(error: Unreadable) -> Self {
+        Self::other(error)
+    }
+}
+
 impl MatchedPaths {
     /// The matched files and empty directories.
     pub(super) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
@@ -126,6 +209,11 @@ impl MatchedPaths {
     /// The matched paths that are not directories.
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
         self.matches.iter().filter(|(_, found)| !found.is_directory).map(|(path, _)| path)
+    }
+
+    /// The matched directories, each after those below it.
+    pub(super) fn directories(&self) -> impl Iterator<Item = &PathBuf> {
+        self.matches.iter().rev().filter(|(_, found)| found.is_directory).map(|(path, _)| path)
     }
 
     pub(super) fn has(&self, path: &Path) -> bool {
@@ -169,7 +257,7 @@ fn alternatives(pattern: &str) -> Option<Vec<String>> {
         });
         match innermost {
             Some((before, inside, after)) => {
-                open.extend(inside.split(',').map(|one| [before, one, after].concat()));
+                open.extend(inside.rsplit(',').map(|one| [before, one, after].concat()));
             }
             None => done.push(pattern),
         }
@@ -195,6 +283,8 @@ fn parts(path: &str) -> Result<Vec<PatternPart>, glob::PatternError> {
 /// The matches of one pattern.
 #[derive(Debug, Default)]
 struct Search {
+    /// Whether this is a search for [entries](FileSet::entries).
+    wants_entries: bool,
     matches: BTreeMap<PathBuf, Match>,
     has_match: bool,
     precision: Precision,
@@ -219,13 +309,16 @@ impl Search {
 
     fn follow(&mut self, path: &Path, parts: &[PatternPart]) -> Result<(), Unreadable> {
         match parts {
+            [] if self.wants_entries && path.is_symlink() => {
+                self.has_match = true;
+                self.insert(path.to_owned(), false);
+                Ok(())
+            }
             [] | [PatternPart::Deep] => self.add(path),
             [PatternPart::Name(name), rest @ ..] => self.follow(&path.join(name), rest),
-            [PatternPart::Wildcard(wildcard), rest @ ..] => {
-                // A name such as `[id].tsx` also matches itself literally.
-                let matches = |name: &str| wildcard.matches(name) || wildcard.as_str() == name;
+            [wildcard @ PatternPart::Wildcard(_), rest @ ..] => {
                 let mut entries = entries(path)?;
-                entries.retain(|(name, _)| matches(&name.to_string_lossy()));
+                entries.retain(|(name, _)| wildcard.matches(name));
                 entries.iter().try_for_each(|(name, _)| self.follow(&path.join(name), rest))
             }
             [PatternPart::Deep, rest @ ..] => match if_present(path, fs::metadata)? {
@@ -264,7 +357,9 @@ impl Search {
                 self.follow(path, rest)?;
                 self.open = open;
             }
-            None if entries.is_empty() && !path.is_empty() => self.insert(path.to_owned(), true),
+            None if self.wants_entries && path.join(".git").exists() => return Ok(()),
+            None if path.is_empty() => {}
+            None if self.wants_entries || entries.is_empty() => self.insert(path.to_owned(), true),
             None => {}
         }
         self.open.push((directory.dev(), directory.ino()));
@@ -288,7 +383,7 @@ impl Search {
         kind: FileType,
         parts_left: usize,
     ) -> Result<Option<Metadata>, Unreadable> {
-        if !kind.is_dir() && !kind.is_symlink() {
+        if !(kind.is_dir() || (kind.is_symlink() && !self.wants_entries)) {
             return Ok(None);
         }
         Ok(if_present(path, fs::metadata)?.filter(|found| {

@@ -5,18 +5,28 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use super::digest::{self, Digests, FileStates};
-use super::file_set::MatchedPaths;
+use super::digest::{self, Digests, FileState, FileStates};
+use super::file_set::{FileSet, MatchedPaths};
+use super::place::Overlap;
+use super::producers::{DeclaredFiles, Producer};
 use super::record::{self, Hashes, TaskRecord};
-use super::{Fingerprinted, TaskSpec, TrackedNode};
+use super::{Fingerprinted, TaskSpec, TrackedNode, TrackedTask};
 use crate::log::change::{Change, ChangeKind};
 use crate::log::journal::variables;
+
+/// How many hex digits the hash of a column has.
+const COLUMN_DIGITS: usize = 16;
+
+/// Says whether the outputs of another task are still to be written.
+pub(super) type IsComing<'a> = &'a dyn Fn(&Producer) -> bool;
 
 #[derive(Debug)]
 pub(super) struct TaskScan {
     pub(super) record: TaskRecord,
     /// The patterns of outputs that match nothing.
     pub(super) missing_outputs: Vec<String>,
+    /// The size of all files that the task reads.
+    pub(super) input_bytes: u64,
     /// The inputs of the task, and the outputs of its dependencies.
     inputs: FileStates,
     outputs: FileStates,
@@ -24,7 +34,6 @@ pub(super) struct TaskScan {
     named: BTreeSet<PathBuf>,
     /// The names of the dependencies that have no fingerprint.
     unknown: BTreeSet<String>,
-    /// A hash of the command, the variables and the fingerprints of the dependencies.
     spec_sha256: String,
 }
 
@@ -32,51 +41,57 @@ impl TaskScan {
     /// Hashes the files of a task. A file whose stamp matches the record `old` is not read again.
     /// Without `old`, the outputs are left out.
     ///
+    /// The outputs of other tasks count as unchanged if they are temporary or still to come. For a
+    /// temporary file, the fingerprint of its task stands in.
+    ///
     /// # Errors
     /// Why the task cannot be up to date.
     pub(super) fn take(
-        spec: &TaskSpec,
-        dependencies: &[&TrackedNode],
+        task: &TrackedTask,
         old: Option<&TaskRecord>,
+        is_coming: IsComing<'_>,
     ) -> Result<Self, Change> {
-        let now = SystemTime::now();
-        let none = TaskRecord::default();
-        let named = spec.inputs.find(&spec.directory)?;
-        // A pattern without a match is most likely mistyped, and would hide every change.
-        if let Some(pattern) = named.unmatched.first() {
+        let (now, none, spec) = (SystemTime::now(), TaskRecord::default(), task.spec());
+        let DeclaredFiles { directory, inputs, outputs } = &spec.files;
+        let (known, producers) = (old.unwrap_or(&none), &task.graph.producers);
+        let defers = |it: &Producer| *it.task != *spec.name && (it.is_temporary || is_coming(it));
+        let is_deferred = |path: &Path| producers.of(path).any(|(_, producer)| defers(producer));
+        let named = inputs.find(directory)?;
+        let is_excused = |pattern: &&String| {
+            let places = FileSet::parse(vec![(*pattern).clone()]).unwrap_or_default();
+            let places = places.places(directory);
+            let mut around = places.iter().flat_map(|place| producers.around(place));
+            around.any(|(_, producer, overlap)| overlap > Overlap::Possible && defers(producer))
+        };
+        if let Some(pattern) = named.unmatched.iter().find(|pattern| !is_excused(pattern)) {
             return Err(ChangeKind::InputMissing.of(pattern));
         }
-        let written = spec.outputs.find(&spec.directory)?;
-        let known = old.unwrap_or(&none);
-        let read = named.paths().filter(|path| !written.has_more_precisely(path, &named));
-        let mut inputs = digest::of_files(now, read, |name, _| known.inputs.get(name))?;
-        for dependency in dependencies {
-            inputs.append(&mut outputs_of(now, dependency, &written, &known.inputs)?);
-        }
-        let outputs = written.files().filter(|_| old.is_some());
-        let outputs = digest::of_files(now, outputs, |name, _| known.outputs.get(name))?;
-        let fingerprints = fingerprints(dependencies);
-        let command = [&*spec.shell, &spec.script].map(OsStr::as_encoded_bytes).join(&0);
-        let record = TaskRecord {
-            v: record::VERSION,
-            task: spec.name.clone(),
-            command_sha256: digest::of_bytes(&command),
-            variables: hashes(&spec.variables, Some(&known.variables)),
-            inherited: hashes(&spec.inherited, Some(&known.inherited)),
+        let written = outputs.find(directory)?;
+        let (inputs, input_bytes) = read_files(now, task, [&named, &written], known, is_deferred)?;
+        let own = written.files().filter(|it| old.is_some() && !task.is_of_other(it));
+        let outputs = digest::of_files(now, own, |name, _| known.outputs.get(name))?;
+        let dependencies = Vec::from_iter(task.dependencies());
+        let fingerprints = fingerprints(&dependencies);
+        let mut record = TaskRecord {
             after: Some(hashes(&fingerprints, known.after.as_ref())),
             migrated: (known.after.is_none() || known.migrated)
                 && dependencies.iter().all(|dependency| dependency.is_migrated()),
             inputs: digest::by_name(&inputs),
             outputs: digest::by_name(&outputs),
+            ..record_without_files(task, known)
         };
+        let unseen = known.inputs.iter().filter(|(name, _)| !inputs.contains_key(Path::new(name)));
+        let deferred = unseen.filter(|(name, _)| is_deferred(name.as_ref()));
+        record.inputs.extend(deferred.map(|(name, digest)| (name.clone(), digest.clone())));
+        carry_over(known, &mut record, &written);
         let unknown = dependencies.iter().filter(|dependency| dependency.state.get().is_none());
-        let parts = [&spec.variables, &spec.inherited, &fingerprints];
         Ok(Self {
             unknown: unknown.map(|dependency| dependency.spec.name.clone()).collect(),
-            spec_sha256: digest::of_parts(&(&record.command_sha256, parts)),
+            spec_sha256: spec_hash(spec, &record, &fingerprints),
             named: named.paths().cloned().collect(),
             missing_outputs: written.unmatched,
             record,
+            input_bytes,
             inputs,
             outputs,
         })
@@ -85,6 +100,9 @@ impl TaskScan {
     /// The reasons why the task is not up to date. If the task `has_succeeded` since its
     /// dependencies last ran, the dependencies need no fingerprints.
     pub(super) fn changes(&self, old: &TaskRecord, has_succeeded: bool) -> Vec<Change> {
+        if old.is_void {
+            return vec![ChangeKind::NoRecord.into()];
+        }
         let new = &self.record;
         let mut changes = Vec::new();
         if old.command_sha256 != new.command_sha256 {
@@ -93,6 +111,9 @@ impl TaskScan {
         let mut variables = differing(&old.variables, &new.variables);
         if old.after.is_some() {
             variables.append(&mut differing(&old.inherited, &new.inherited));
+        }
+        if let (Some(old), Some(new)) = (&old.columns, &new.columns) {
+            variables.append(&mut differing(old, new));
         }
         changes.extend(variables.into_iter().map(|name| ChangeKind::Variable.of(name)));
         changes.extend(self.new_inputs(old).map(|name| ChangeKind::InputAdded.of(name)));
@@ -168,17 +189,92 @@ impl TaskScan {
     }
 }
 
-/// The outputs of `dependency` that a task has not `written` itself.
-fn outputs_of(
+/// The record of a task, but for its files and its dependencies.
+fn record_without_files(task: &TrackedTask, known: &TaskRecord) -> TaskRecord {
+    let spec = task.spec();
+    let is_from_version_1 = known.v == 1 || known.is_from_version_1;
+    let hash = |script: &OsStr| {
+        digest::of_bytes(&[&*spec.shell, script].map(OsStr::as_encoded_bytes).join(&0))
+    };
+    let earlier = spec.earlier_script.as_deref().filter(|_| is_from_version_1).map(hash);
+    let earlier = earlier.filter(|hash| *hash == known.command_sha256);
+    let column = |(name, value): &(OsString, OsString)| {
+        let hash = digest::of_bytes(value.as_encoded_bytes());
+        (name.to_string_lossy().into_owned(), hash[..COLUMN_DIGITS].to_owned())
+    };
+    TaskRecord {
+        v: record::VERSION,
+        task: spec.name.clone(),
+        file: Some(task.graph.records.file()),
+        is_from_version_1,
+        command_sha256: earlier.unwrap_or_else(|| hash(&spec.script)),
+        variables: hashes(&spec.variables, Some(&known.variables)),
+        inherited: hashes(&spec.inherited, Some(&known.inherited)),
+        columns: Some(spec.columns.iter().map(column).collect()),
+        created_folders: known.created_folders.clone(),
+        ..TaskRecord::default()
+    }
+}
+
+/// Copies from the `known` record what the files do not show. The outputs match `written` now.
+fn carry_over(known: &TaskRecord, record: &mut TaskRecord, written: &MatchedPaths) {
+    for (name, digest) in record.inputs.iter_mut().filter(|_| record.is_from_version_1) {
+        digest.mode = known.inputs.get(name).and_then(|known| known.mode);
+    }
+    for (name, digest) in &mut record.outputs {
+        digest.is_created = known.created(name).is_some_and(|known| known.matches(digest));
+    }
+    let is_former = |name: &str| {
+        !written.has(name.as_ref()) && !known.inputs.contains_key(name) && Path::new(name).exists()
+    };
+    let earlier = known.former_outputs.iter().chain(&known.outputs);
+    let former = earlier.filter(|(name, _)| is_former(name));
+    record.former_outputs = former.map(|(name, digest)| (name.clone(), digest.clone())).collect();
+}
+
+/// A hash of the command, the variables and the `fingerprints` of the dependencies.
+fn spec_hash(
+    spec: &TaskSpec,
+    record: &TaskRecord,
+    fingerprints: &[(OsString, OsString)],
+) -> String {
+    let columns = if record.is_from_version_1 { &[][..] } else { &spec.columns };
+    let others = [&spec.inherited, columns].concat();
+    digest::of_parts(&(&record.command_sha256, [&spec.variables, &others, fingerprints]))
+}
+
+/// Hashes the inputs of a task, and the outputs of its dependencies that it has not `written`
+/// itself. Also returns their size, including that of the deferred files.
+fn read_files(
     now: SystemTime,
-    dependency: &TrackedNode,
-    written: &MatchedPaths,
-    known: &Digests,
-) -> Result<FileStates, Change> {
-    let found = dependency.spec.outputs.find(&dependency.spec.directory)?;
-    let seen = |path: &Path| Some(&dependency.state.get()?.outputs.get(path)?.digest);
-    let files = found.files().filter(|path| !written.has(path));
-    Ok(digest::of_files(now, files, |name, path| seen(path).or_else(|| known.get(name)))?)
+    task: &TrackedTask,
+    [named, written]: [&MatchedPaths; 2],
+    known: &TaskRecord,
+    is_deferred: impl Fn(&Path) -> bool,
+) -> Result<(FileStates, u64), Change> {
+    let (mut states, mut deferred) = (FileStates::new(), BTreeSet::new());
+    let mut is_hashed = |path: &&PathBuf| {
+        let is_deferred = is_deferred(path);
+        deferred.extend(is_deferred.then(|| (*path).clone()));
+        !is_deferred
+    };
+    for dependency in task.dependencies() {
+        let DeclaredFiles { directory, outputs, .. } = &dependency.spec.files;
+        let found = outputs.find(directory)?;
+        let is_its = |path: &Path| !task.graph.producers.is_of_other(&dependency.spec.name, path);
+        let files =
+            found.files().filter(|it| !written.has(it) && is_its(it)).filter(&mut is_hashed);
+        let seen = |path: &Path| Some(&dependency.state.get()?.outputs.get(path)?.digest);
+        let digest = |name: &str, path: &Path| seen(path).or_else(|| known.inputs.get(name));
+        states.extend(digest::of_files(now, files, digest)?);
+    }
+    let read = named.paths().filter(|path| !written.has_more_precisely(path, named));
+    let read = read.filter(|path| !states.contains_key(*path)).filter(&mut is_hashed);
+    let own = digest::of_files(now, read, |name, _| known.inputs.get(name))?;
+    states.extend(own);
+    let deferred_bytes = deferred.iter().flat_map(|path| path.metadata()).map(|file| file.len());
+    let bytes = states.values().map(FileState::bytes).chain(deferred_bytes).sum();
+    Ok((states, bytes))
 }
 
 /// The names and fingerprints of `tasks`, sorted. A task without a fingerprint gets an empty one.

@@ -192,7 +192,7 @@ impl ListArgs {
             keeps_blank: self.keep_blank,
             skips_empty: self.no_run_if_empty,
             is_quiet: false,
-            trims_cells: false,
+            is_sheet: false,
             suggests_words: suggests_words && self.mark.is_none(),
             shuffles: self.shuf,
             grouping,

@@ -1,0 +1,38 @@
+//! Outputs that are removed once they are used.
+
+use super::check;
+
+/// `a` and `b` have temporary outputs. `c` and `d` read that of `b`.
+const CHAIN: &str = r#"
+    task a 'echo -n a; . ./a.sh; { cat in; echo $RANDOM; } > a' 'inputs = "in"' 'outputs = "a"' 'temporary = true'
+    task b 'echo -n b; mkdir b; cp a b' 'inputs = "a"' 'outputs = "b"' 'temporary = true'
+    task c 'echo -n c; . ./c.sh; head -1 "$1/a" > c' 'after = "b"' 'inputs = "c.sh"' 'outputs = "c"'
+    task d 'echo -n d; head -1 b/a > d' 'inputs = "b/a"' 'outputs = "d"'
+    echo 1 > in; touch a.sh c.sh
+    show() { t "$@"; echo " $(echo ?)"; }"#;
+
+#[test]
+fn they_are_made_again_only_for_a_task_that_has_to_run() {
+    let script = format!(
+        "{CHAIN}
+        show; show; show --resume -k; rm d; t --dry-run | cut -c1 | xargs; show; show
+        echo 2 > in; show --resume; cat c d"
+    );
+    check(&script, "abcd c d\n c d\n c d\na b d\nabd c d\n c d\nabcd c d\n2\n2\n");
+}
+
+#[test]
+fn they_stay_for_a_task_that_has_failed_or_is_not_in_the_run() {
+    let script = format!(
+        "{CHAIN}
+        show c; show; echo false > c.sh; show; : > c.sh; show; show b; show"
+    );
+    check(&script, "abc b c\nd c d\nabcexit 1\n b c d\nc c d\nab b c d\n c d\n");
+}
+
+#[test]
+fn a_task_does_not_run_if_they_cannot_be_made_again() {
+    let script =
+        format!("{CHAIN}\nshow; echo false > a.sh; rm d; show; said '1 failed'; said '2 not run'");
+    check(&script, "abcd c d\naexit 1\n c\n");
+}
