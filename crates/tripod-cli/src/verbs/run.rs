@@ -58,12 +58,12 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "NAME", num_args = 1..)]
     only: Vec<String>,
 
-    /// Run tasks even if they are up to date
+    /// Run tasks even if they are up to date; with --adopt, take outputs older than their inputs
     #[arg(long)]
     force: bool,
 
     /// Run nothing, and record the outputs that exist as up to date
-    #[arg(long, conflicts_with_all = ["force", "dry_run", "resume", "resume_failed"])]
+    #[arg(long, conflicts_with_all = ["dry_run", "resume", "resume_failed"])]
     adopt: bool,
 
     /// First move away the files that are left of removed tasks and renamed outputs

@@ -5,6 +5,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use tripod_text::printable::one_line;
 
+/// The name of the variable that stands for the tasks which a script gathers, in their order.
+pub(crate) const GATHERED: &str = "$@";
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     pub kind: ChangeKind,
@@ -55,6 +58,9 @@ impl fmt::Display for Change {
             ChangeKind::Forced => f.write_str("--force was given"),
             ChangeKind::NoRecord => f.write_str("it is new, or its last run did not succeed"),
             ChangeKind::Command => f.write_str("its command has changed"),
+            ChangeKind::Variable if name == GATHERED => {
+                f.write_str("it gathers other tasks than before")
+            }
             ChangeKind::Variable => write!(f, "the variable {name} has changed"),
             ChangeKind::InputAdded => write!(f, "the input {name} is new"),
             ChangeKind::InputChanged => write!(f, "the input {name} has changed"),

@@ -187,11 +187,13 @@ impl TaskList {
     /// # Errors
     /// If a name is unknown, or one of the chosen tasks cannot run as it is written.
     pub fn into_tasks(self, choices: RunChoices<'_>) -> Result<Vec<NamedTask>, TaskFileError> {
-        let Self { file, preamble, mut tasks, producers, read_by_run, records, leftovers, .. } =
-            self;
+        let Self {
+            file, preamble, mut tasks, mut producers, read_by_run, records, leftovers, ..
+        } = self;
         if !leftovers.is_empty() {
             let refusals = leftovers::refusals(&tasks, &leftovers);
             tasks.iter_mut().zip(refusals).for_each(|(task, refusal)| task.refusal = refusal);
+            producers.leftovers = leftovers.into_iter().flat_map(|it| it.files).collect();
         }
         let tasks = order::select(tasks, choices.names)?;
         let mut named =

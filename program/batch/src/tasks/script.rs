@@ -86,7 +86,7 @@ fn with_checks(script: &[u8], parts: &[ScriptPart]) -> Vec<u8> {
     let around = |ScriptPart { kind, span }: &ScriptPart| {
         let (before, after) = match kind {
             PartKind::Pipeline => ("{ ", r#"; eval "${__tripod_pipeline-(exit \$?)}"; }"#),
-            PartKind::PipelineBeforeAnd => ("{ ", r#"; eval "${__tripod_and-(exit \$?)}"; }"#),
+            PartKind::AskedPipeline => ("{ ", r#"; eval "${__tripod_asked-(exit \$?)}"; }"#),
             // The status of a loop is that of its last command, which is often a mere condition.
             PartKind::WritingLoop => ("{ ", "; :; }"),
             PartKind::Substitution => (r#"eval "${__tripod_substitution-}"; "#, ""),
@@ -134,6 +134,14 @@ mod tests {
             "yes | false | cat",
             "false | cat && echo on",
             "true && false | cat",
+            "false | cat || exit 1",
+            "false | cat || { echo failed; exit 1; }",
+            "die() { exit 1; }; false | cat || die",
+            "if ! false | cat; then exit 1; fi",
+            "x=$(false | cat) && true",
+            "(false | cat) && true",
+            "f() { false | cat; }; f && true",
+            "f() { false | cat; }; f || true; f",
             "(false | cat; echo on)",
             "f() { false | cat; echo on; }; f",
             "for x in a; do false | cat; echo on; done | cat",
@@ -183,6 +191,8 @@ mod tests {
             "f() { false | true; }; if f; then echo y; fi",
             "f() { true | false; }; f || echo y",
             "f() { : $(false); }; f && echo y",
+            "[ $(false | wc -l) = 0 ] && echo y",
+            "yes | grep -q y || exit 1; echo y",
             "x=$(false | cat) || true; echo y",
             "echo $(false || true) $([ -n '' ] && echo n) y",
             "for x in y n; do [ $x = y ] && echo $x; done | cat",

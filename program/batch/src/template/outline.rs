@@ -1,8 +1,10 @@
 //! Finds the places in a shell script where a failure would go unnoticed under `set -e`: inside a
 //! pipeline, and inside a substitution.
 //!
-//! The grammar is that of bash. Conditions are left out, since a failure there is an answer.
+//! The grammar is that of bash. *Questions* are left out, since a failure there is an answer. A
+//! condition is a question, unless the script gives up when it is false, as after `|| exit 1`.
 
+use std::collections::HashSet;
 use std::mem::{replace, take};
 use std::ops::Range;
 
@@ -13,6 +15,8 @@ mod lexer;
 
 /// A script that is nested more deeply is refused.
 const DEPTH_MAX: usize = 100;
+/// The commands that only ever ask.
+const TESTS: [&str; 3] = ["[", "[[", "test"];
 const CLOSERS: [&str; 8] = ["then", "elif", "else", "fi", "do", "done", "esac", "}"];
 
 #[derive(Debug, Default)]
@@ -33,8 +37,8 @@ pub(crate) struct ScriptPart {
 pub(crate) enum PartKind {
     /// Several commands with `|` between them.
     Pipeline,
-    /// Such a pipeline before `&&`.
-    PipelineBeforeAnd,
+    /// Such a pipeline in a function that is also called in a question.
+    AskedPipeline,
     /// A loop that writes into a pipeline.
     WritingLoop,
     /// The commands in `$(...)`, `<(...)` or backquotes.
@@ -63,6 +67,10 @@ struct Parser<'a> {
     here_documents: Vec<HereDocument>,
     depth: usize,
     is_in_function: bool,
+    /// The name and the body of each function so far.
+    functions: Vec<(&'a [u8], Range<usize>)>,
+    /// The words in questions.
+    asked: HashSet<&'a [u8]>,
     outline: Outline,
 }
 
@@ -77,14 +85,22 @@ impl Outline {
             here_documents: Vec::new(),
             depth: 0,
             is_in_function: false,
+            functions: Vec::new(),
+            asked: HashSet::new(),
             outline: Self::default(),
         };
         parser.list_until(Token::End)?;
+        for (_, body) in parser.functions.iter().filter(|(name, _)| parser.asked.contains(name)) {
+            let parts = parser.outline.parts.iter_mut();
+            let inner =
+                parts.filter(|it| it.kind == PartKind::Pipeline && body.contains(&it.span.start));
+            inner.for_each(|part| part.kind = PartKind::AskedPipeline);
+        }
         Ok(parser.outline)
     }
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
     /// Reads commands from the present position, up to and including the `last` token.
     fn list_until(&mut self, last: Token) -> Parsed {
         self.advance()?;
@@ -111,23 +127,32 @@ impl Parser<'_> {
     }
 
     fn and_or(&mut self) -> Parsed {
-        let start = self.start;
+        let (start, mut is_after_or) = (self.start, false);
         loop {
+            let own_start = self.start;
+            let is_test = self.token == Token::Arithmetic || TESTS.iter().any(|it| self.is(it));
             self.pipeline()?;
-            match self.token {
-                Token::Or => self.forget_since(start),
-                Token::And => {}
-                _ => return Ok(()),
+            if is_after_or && !self.gives_up(own_start..self.end) {
+                self.note_question(start..own_start);
             }
+            if !matches!(self.token, Token::And | Token::Or) {
+                return Ok(());
+            }
+            if is_test {
+                self.note_question(own_start..self.end);
+            }
+            is_after_or = self.token == Token::Or;
             self.advance()?;
             self.skip(&[Token::Newline])?;
         }
     }
 
     fn pipeline(&mut self) -> Parsed {
-        let (start, mut is_negated, mut has_pipe) = (self.start, false, false);
-        while self.is("!") || self.is("time") || self.is("-p") {
-            is_negated |= self.is("!");
+        while self.is("!") {
+            self.advance()?;
+        }
+        let (start, mut has_pipe) = (self.start, false);
+        while self.is("time") || self.is("-p") {
             self.advance()?;
         }
         loop {
@@ -144,11 +169,8 @@ impl Parser<'_> {
             self.advance()?;
             self.skip(&[Token::Newline])?;
         }
-        match self.token {
-            _ if is_negated => self.forget_since(start),
-            _ if !has_pipe => {}
-            Token::And => self.add(PartKind::PipelineBeforeAnd, start..self.end),
-            _ => self.add(PartKind::Pipeline, start..self.end),
+        if has_pipe {
+            self.add(PartKind::Pipeline, start..self.end);
         }
         Ok(())
     }
@@ -160,7 +182,8 @@ impl Parser<'_> {
             _ if self.is("{") => self.block("{", "}")?,
             _ if self.is("if") => self.branches()?,
             _ if self.is("while") || self.is("until") => {
-                self.condition()?;
+                let condition = self.commands_after_keyword()?;
+                self.note_question(condition);
                 self.block("do", "done")?;
             }
             _ if self.is("for") || self.is("select") => self.for_loop()?,
@@ -168,12 +191,14 @@ impl Parser<'_> {
             _ if self.is("[[") => self.test()?,
             _ if self.is("function") => {
                 self.advance()?;
+                let name = &self.text[self.start..self.position];
                 self.expect(Token::Word)?;
-                return self.function();
+                return self.function(name);
             }
             Token::Word | Token::Redirection => {
+                let name = &self.text[self.start..self.position];
                 self.skip(&[Token::Word, Token::Redirection])?;
-                return if self.token == Token::Open { self.function() } else { Ok(()) };
+                return if self.token == Token::Open { self.function(name) } else { Ok(()) };
             }
             _ => return Err(self.error()),
         }
@@ -191,23 +216,32 @@ impl Parser<'_> {
         self.expect_word(last)
     }
 
-    /// Reads a keyword such as `if`, and the commands after it.
-    fn condition(&mut self) -> Parsed {
-        let start = self.start;
+    /// Reads a keyword such as `if`, and the commands after it. Returns where these are.
+    fn commands_after_keyword(&mut self) -> Parsed<Range<usize>> {
         self.advance()?;
+        let start = self.start;
         self.list()?;
-        self.forget_since(start);
-        Ok(())
+        Ok(start..self.start)
     }
 
+    /// Reads from `if` or `elif` through `fi`.
     fn branches(&mut self) -> Parsed {
-        while {
-            self.condition()?;
-            self.expect_word("then")?;
-            self.list()?;
-            self.is("elif")
-        } {}
-        if self.is("else") { self.block("else", "fi") } else { self.expect_word("fi") }
+        loop {
+            let condition = self.commands_after_keyword()?;
+            let then =
+                if self.is("then") { self.commands_after_keyword()? } else { Err(self.error())? };
+            let has_else = self.is("else");
+            let otherwise = if has_else { self.commands_after_keyword()? } else { 0..0 };
+            let text = &self.text[condition.clone()];
+            let is_test =
+                words(text).next().is_some_and(|word| TESTS.iter().any(|it| it.as_bytes() == word));
+            if is_test || !self.gives_up(if text.starts_with(b"!") { then } else { otherwise }) {
+                self.note_question(condition);
+            }
+            if has_else || !self.is("elif") {
+                return self.expect_word("fi");
+            }
+        }
     }
 
     fn for_loop(&mut self) -> Parsed {
@@ -248,14 +282,16 @@ impl Parser<'_> {
     }
 
     /// Reads the definition of a function after its name.
-    fn function(&mut self) -> Parsed {
+    fn function(&mut self, name: &'a [u8]) -> Parsed {
         if self.token == Token::Open && self.text[self.position..].trim_ascii().starts_with(b")") {
             self.advance()?;
             self.expect(Token::Close)?;
         }
         self.skip(&[Token::Newline])?;
         let was_in_function = replace(&mut self.is_in_function, true);
+        let start = self.start;
         self.nested(Self::command)?;
+        self.functions.push((name, start..self.end));
         self.is_in_function = was_in_function;
         Ok(())
     }
@@ -290,9 +326,23 @@ impl Parser<'_> {
         self.outline.parts.push(ScriptPart { kind, span });
     }
 
-    /// Drops the parts from `start` on, which have turned out to be in a condition.
-    fn forget_since(&mut self, start: usize) {
-        while self.outline.parts.pop_if(|part| part.span.start >= start).is_some() {}
+    /// Whether the commands in `span` may end the script or a function with a failure.
+    fn gives_up(&self, span: Range<usize>) -> bool {
+        let has_exit = |span: Range<usize>| {
+            let words = Vec::from_iter(words(&self.text[span]).chain([&b""[..]]));
+            let ends = |[word, next]: &[&[u8]; 2]| {
+                matches!(*word, b"exit" | b"return" | b"false") && *next != b"0"
+            };
+            words.array_windows().any(ends)
+        };
+        let is_called = |name: &[u8]| words(&self.text[span.clone()]).any(|word| word == name);
+        let mut called = self.functions.iter().filter(|(name, _)| is_called(name));
+        has_exit(span.clone()) || called.any(|(_, body)| has_exit(body.clone()))
+    }
+
+    fn note_question(&mut self, span: Range<usize>) {
+        self.outline.parts.retain(|part| !span.contains(&part.span.start));
+        self.asked.extend(words(&self.text[span]));
     }
 
     fn is(&self, word: &str) -> bool {
@@ -319,6 +369,11 @@ impl Parser<'_> {
         let before = if self.token == Token::End { before } else { &self.text[..self.start] };
         SyntaxError { line: before.split(|byte| *byte == b'\n').count() }
     }
+}
+
+/// Splits commands roughly into words.
+fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split(|byte| b" \t\n;&|(){}!`$\"".contains(byte)).filter(|word| !word.is_empty())
 }
 
 #[cfg(test)]
@@ -358,7 +413,7 @@ mod tests {
     fn conditions_and_plain_text_are_left_out() {
         for script in [
             "if a | b; then c; fi; while a | b; do c; done; until [ $(a) ]; do c; done",
-            "a | b || c; a | b && c || d; ! a | b; { a | b; } || c; a | b &",
+            "a | b || c; a | b && c || d; [ $(a | b) ] && c; { a | b; } || exit 0; a | b &",
             r#"echo 'a | $(b)' "c | \$(d)" e\|f $'\'|' ${a//|/} @(a|b) >| c"#,
             "[[ a || $x =~ ^(a|b)$ ]]; (( a | b ))",
         ] {

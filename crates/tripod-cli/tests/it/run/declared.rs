@@ -20,8 +20,9 @@ fn a_task_starts_without_its_old_outputs() {
         task a 'mkdir parts; split -l 10 in parts/; cat in >> deep/er/all; ln -s in link; cp in "x$(wc -l < in).n"' \
             'inputs = "in"' 'outputs = ["parts", "deep/er/all", "link", "*.n"]'
         for lines in 30 12 5; do seq $lines > in; t; echo $(cat parts/* | wc -l) $(wc -l < deep/er/all) *.n; done
-        find .tripod/tasks -mindepth 2"#;
-    check(script, "30 30 x30.n\n12 12 x12.n\n5 5 x5.n\n");
+        cd .tripod/tasks; echo $(find . -mindepth 2 -type f | sort)"#;
+    let kept = "./kept/parts/ab.~1~ ./kept/parts/ac.~1~ ./kept/x12.n.~1~ ./kept/x30.n.~1~";
+    check(script, &format!("30 30 x30.n\n12 12 x12.n\n5 5 x5.n\n{kept}\n"));
 }
 
 #[test]
@@ -33,7 +34,7 @@ fn a_failed_attempt_gives_the_last_good_outputs_back() {
         cat out/* .tripod/tasks/failed/out/*
         echo '[ -e again ] || { touch again; exit 1; }' > trap; t; cat out/*
         find .tripod/tasks -mindepth 2 -type f"#;
-    check(script, "exit 1\ngood\nhalf\nhalf\n");
+    check(script, "exit 1\ngood\nhalf\nhalf\n.tripod/tasks/kept/out/good.~1~\n");
 }
 
 #[test]
@@ -63,6 +64,14 @@ fn only_what_the_task_has_created_is_ever_deleted() {
         echo hand > out/edited; t; echo 2 > in; t; ls out; grep -r . .tripod/tasks/kept | sort"#;
     let kept = ".tripod/tasks/kept/out/edited.~1~:hand\n.tripod/tasks/kept/out/notes.~1~:mine\n";
     check(script, &format!("edited\nmade\n{kept}"));
+}
+
+#[test]
+fn a_file_that_has_merely_appeared_during_an_attempt_is_kept() {
+    let script = r#"
+        task a '[ ! -e notes ] || mv notes out; echo $RANDOM > out/made' 'outputs = "out/"'
+        echo mine > notes; t; t --force; grep -r . .tripod/tasks/kept"#;
+    check(script, ".tripod/tasks/kept/out/notes.~1~:mine\n");
 }
 
 #[test]

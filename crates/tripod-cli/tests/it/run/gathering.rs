@@ -51,6 +51,7 @@ fn a_task_that_may_read_leftovers_does_not_run() {
         ("find -name \"*.part\" | sort | xargs cat", "after = 'align'"),
         ("find -name \"*.part\" | sort | xargs cat", "inputs = '*.part'"),
         ("cat *.part", "after = 'align:1:1'"),
+        (": \"$@\"; cat *.part", "after = 'align'"),
     ] {
         let script = format!(
             r#"{LANES}
@@ -62,6 +63,18 @@ fn a_task_that_may_read_leftovers_does_not_run() {
         );
         check(&script, "11 12 21\n11 12 21\n11 12\nexit 1\n2.1.part\n11 12\n11 12\n");
     }
+}
+
+#[test]
+fn a_leftover_does_not_pass_to_a_task_with_a_wider_pattern() {
+    let script = r#"
+        task each 'echo $sample > out/$sample.x' "$SHEET" 'outputs = "out/${sample}*"'
+        task folder 'echo > out/own' 'outputs = "out/"'
+        task given 'cat "$@" | xargs' 'after = "each"'; task whole 'echo $(ls "$1")' 'after = "folder"'
+        printf 'sample\ns1\ns10\n' > s.csv; t; sed -i /s10/d s.csv; t; t --prune
+        sed -i s/folder/renamed/ tasks.toml; t"#;
+    let pruned = "s1\nown s1.x\n";
+    check(script, &format!("s1 s10\nown s1.x s10.x\ns1\nexit 1\n{pruned}{pruned}"));
 }
 
 #[test]

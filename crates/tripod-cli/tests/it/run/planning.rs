@@ -30,7 +30,8 @@ fn existing_outputs_are_adopted_without_a_start() {
     let script = format!(
         "{CHAIN}
         echo 1 | tee a > b; t --adopt; said 'c still has to run: the output c is missing'; said '2 of 3 tasks'
-        t; t; echo 2 > in; t"
+        t; t; echo 2 > in; touch -d yesterday a; t --adopt; said 'in is newer than its outputs'; t
+        echo 3 > in; touch -d yesterday a; t --adopt --force; t"
     );
     check(&script, "c\na\nb\nc\n");
 }

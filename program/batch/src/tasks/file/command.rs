@@ -13,14 +13,12 @@ use super::error::FieldError;
 use super::reference::{self, ExpandError, ExpandedPart, Form, split_name};
 use super::value::{self, Pairs, is_name};
 use super::vars::{Scope, ValuePiece};
+use crate::log::change::GATHERED;
 use crate::log::identity::{can_be_used, used_variables};
 use crate::template::{Outline, interpreter_of, quote};
 
 /// Variables that a command does not inherit, because its shell or the run sets them.
 pub(super) const NOT_INHERITED: [&str; 6] = ["_", "OLDPWD", "PWD", "SHLVL", SLOT, MARKER];
-
-/// In a list, this word stands for the outputs of the dependencies.
-const GATHERED: &str = "$@";
 
 /// The field `command`.
 #[derive(Debug, Default)]

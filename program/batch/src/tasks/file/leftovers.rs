@@ -32,10 +32,13 @@ pub(super) fn refusals(tasks: &[FileTask], leftovers: &[Leftover]) -> Vec<Option
         };
         let former =
             gone.iter().find(|(_, former)| task.selections.iter().any(|it| selects(it, former)));
-        let former = former.map(|(leftover, _)| (*leftover, &*leftover.files[0]));
-        former.or_else(|| matched(task, &files)).map(|(leftover, path)| reason(leftover, path))
+        let former =
+            former.filter(|_| !task.gathers).map(|(leftover, _)| (*leftover, &*leftover.files[0]));
+        former
+            .or_else(|| matched(task, tasks, &files))
+            .map(|(leftover, path)| reason(leftover, path))
     };
-    let may_read = |task: &&FileTask| !(task.gathers || task.is_always || task.is_service);
+    let may_read = |task: &&FileTask| !(task.is_group || task.is_always || task.is_service);
     tasks.iter().map(|task| Some(task).filter(may_read).and_then(refusal)).collect()
 }
 
@@ -56,16 +59,18 @@ fn sources_of_matrices(tasks: &[FileTask]) -> HashMap<&str, BTreeSet<&str>> {
 }
 
 /// A file that a wildcard in the task's command matches, or that its `inputs` take in without
-/// naming it.
+/// naming it. So does a directory that it gathers from another of the `tasks`.
 fn matched<'a>(
     task: &FileTask,
+    tasks: &[FileTask],
     files: &PlaceIndex<(&'a Leftover, &'a Path)>,
 ) -> Option<(&'a Leftover, &'a Path)> {
     let directory = &task.files.directory;
     let wildcards = NamedFiles::of(task.command_text().as_ref(), directory).patterns;
     let wildcards = FileSet::parse(wildcards).unwrap_or_default().places(Path::new(""));
     let inputs = task.files.input_places().into_iter().filter(|it| !it.is_all_over(directory));
-    inputs.chain(wildcards).find_map(|place| {
+    let gathered = task.listed.iter().flat_map(|need| tasks[*need].files.output_places());
+    inputs.chain(wildcards).chain(gathered.filter(Place::is_literal)).find_map(|place| {
         let mut around = files.around(&place).into_iter();
         around.find_map(|(_, file, overlap)| (overlap == Overlap::Likely).then_some(*file))
     })
@@ -74,7 +79,7 @@ fn matched<'a>(
 fn reason(leftover: &Leftover, path: &Path) -> String {
     let state = if leftover.is_task_gone { "no longer exists" } else { "has other outputs now" };
     format!(
-        "it may read {}, which is left over from a task that {state}, {}; take the files from \"$@\", or move the leftovers away with --prune",
+        "it may read {}, which is left over from a task that {state}, {}; move the leftovers away with --prune, or read only \"$@\"",
         one_line(path),
         one_line(&leftover.task),
     )

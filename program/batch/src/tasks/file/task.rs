@@ -409,7 +409,13 @@ fn present(value: &Value, scope: Scope<'_>, separator: char) -> Result<Vec<Strin
         let is_empty = |last: String| scope.fill(&last.into()).is_ok_and(|it| it == "");
         !(is_open(filled) && !is_open(written) && last.is_some_and(is_empty))
     };
-    Ok(pairs.filter(is_meant).map(|(_, filled)| filled).collect())
+    // The name of a sample must not turn a pattern into one that excludes.
+    let is_text = separator == '/' && scope.combination.iter().any(|(_, it)| it.starts_with('!'));
+    let plain = |(written, filled): (String, String)| match filled.starts_with('!') {
+        true if is_text && !written.starts_with('!') => format!("./{filled}"),
+        _ => filled,
+    };
+    Ok(pairs.filter(is_meant).map(plain).collect())
 }
 
 /// The names that `text` has as `$name` or `${name`.

@@ -1,8 +1,9 @@
 //! Clears the outputs of a task for an attempt, so that the task starts as in a fresh directory.
 //!
 //! The old outputs wait on the [shelf](super::shelf). After a failure they come back, in place of
-//! what the attempt has written. After a success they are deleted, but only if the task was seen to
-//! create them and nobody has changed them since. All other files are kept.
+//! what the attempt has written. After a success, one is deleted only if the task has written that
+//! file both times, and nobody has changed it between. All others are kept: a file that has merely
+//! appeared during an attempt may have been saved by the user.
 //!
 //! A [`Clearing`] is stored as `waiting/KEY.json` before the first file moves, so that a later run
 //! can undo an attempt that was killed.
@@ -53,9 +54,6 @@ struct MovedFile {
     path: OsString,
     /// Whether it is as the task has created it.
     is_own: bool,
-    /// Whether a wide pattern of `inputs` matches it. Such a file may be a source that somebody has
-    /// saved while the task ran.
-    is_named: bool,
 }
 
 /// What an attempt that has succeeded has written.
@@ -107,7 +105,7 @@ impl Clearing {
             let present = || digest::of_file(now, path, seen.get(&name));
             let is_own =
                 created.is_some_and(|it| present().is_ok_and(|now| now.digest.matches(it)));
-            moved.push(MovedFile { path: path.into(), is_own, is_named: named.has(path) });
+            moved.push(MovedFile { path: path.into(), is_own });
         }
         let folders = entries.directories().filter(|path| *path != directory);
         let folders = Vec::from_iter(folders.filter(|path| !task.is_of_other(path)));
@@ -167,8 +165,7 @@ impl Clearing {
         let created = HashSet::<_>::from_iter(created.cloned());
         for (file, waiting) in self.waiting(shelf) {
             let path = Path::new(&file.path);
-            let is_stale = file.is_own && (created.contains(path) || !file.is_named);
-            if is_stale || are_equal(&waiting, path) {
+            if (file.is_own && created.contains(path)) || are_equal(&waiting, path) {
                 fs::remove_file(&waiting)?;
             } else {
                 moves.kept.push(shelf.keep(&waiting, path)?);
@@ -194,10 +191,13 @@ impl Clearing {
         let entries = self.outputs.entries(&self.directory)?;
         let is_its = |path: &&PathBuf| !producers.is_of_other(&self.task, path);
         for path in self.written(&entries, &waiting)?.into_iter().filter(is_its) {
-            if why == Undoing::KilledRun {
-                moves.kept.push(shelf.keep(path, path)?);
-            } else {
-                moves.failed.extend(shelf.keep_failed(path)?);
+            match (why != Undoing::KilledRun).then(|| shelf.keep_failed(path)) {
+                Some(Ok(place)) => moves.failed.push(place),
+                // Nothing would remove half an output from another file system.
+                Some(Err(_)) if self.outputs.spells(&self.directory, path) => {
+                    fs::remove_file(path)?
+                }
+                _ => moves.kept.push(shelf.keep(path, path)?),
             }
         }
         let folders = HashSet::<_>::from_iter(self.folders.iter().map(Path::new));

@@ -73,6 +73,10 @@ impl FileState {
         self.inode.map_or(0, |inode| inode.bytes)
     }
 
+    pub(super) fn modified(&self) -> Option<(i64, i64)> {
+        self.inode.map(|inode| inode.modified)
+    }
+
     /// Whether the file was written or replaced, even with the same contents.
     pub(super) fn was_written_since(&self, old: &Self) -> bool {
         let Some((new, old)) = self.inode.zip(old.inode) else { return false };

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::clearing::{Clearing, Moves};
+use super::digest::name_of;
+use super::place::Place;
 use super::producers::Producers;
 use super::record::{self, RecordStore, TaskRecord};
 use super::shelf::{Shelf, is_there};
@@ -59,6 +61,18 @@ impl RecordStore {
                 self.earlier_keys.insert(task.clone(), key.clone());
             }
         }
+        let mut records = HashMap::new();
+        let mut takes_over = |task: &str, path: &Path| {
+            let record =
+                records.entry(task.to_owned()).or_insert_with(|| self.read(&self.key(task)));
+            // A task without a valid record will run, and clear its outputs first.
+            record.as_ref().is_none_or(|it| it.is_void || it.created(&name_of(path)).is_some())
+        };
+        for leftover in &mut own {
+            leftover
+                .files
+                .retain(|path| !producers.of(path).any(|(_, it)| takes_over(&it.task, path)));
+        }
         own.retain(|leftover| !leftover.files.is_empty());
         own.sort_by(|one, other| one.task.cmp(&other.task));
         own
@@ -99,7 +113,12 @@ impl Leftover {
         let names = outputs.into_keys().chain(former_outputs.into_keys());
         let mut files =
             Vec::from_iter(names.filter(|it| !inputs.contains_key(it)).map(PathBuf::from));
-        files.retain(|path| producers.of(path).next().is_none() && is_there(path));
+        let is_declared = |path: &Path| {
+            producers
+                .of(path)
+                .any(|(place, it)| *it.task == *task || *place == Place::of_path(path))
+        };
+        files.retain(|path| !is_declared(path) && is_there(path));
         let folders = created_folders.into_iter().flatten().rev().map(PathBuf::from);
         let folders = folders.filter(|path| producers.of(path).next().is_none()).collect();
         Self { is_task_gone: !tasks.contains(&*task), task, files, folders, key }

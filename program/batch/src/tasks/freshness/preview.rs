@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use tripod_text::printable::one_line;
+
 use super::producers::Producer;
 use super::record::TaskRecord;
 use super::scan::TaskScan;
@@ -105,6 +107,14 @@ impl TrackedTask {
         match changes.iter().find(counts) {
             _ if spec.files.outputs.is_empty() => Adoption::Needless,
             Some(obstacle) => Adoption::Refused(obstacle.to_string()),
+            None if let Some(input) =
+                scan.input_after_outputs().filter(|_| !self.graph.is_forced) =>
+            {
+                let input = one_line(input);
+                Adoption::Refused(format!(
+                    "{input} is newer than its outputs; --force adopts them nevertheless"
+                ))
+            }
             None => match self.graph.records.write(&self.key(), &scan.record) {
                 Ok(()) => Adoption::Adopted,
                 Err(error) => Adoption::Refused(format!("cannot record its files: {error}")),

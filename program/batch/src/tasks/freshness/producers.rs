@@ -1,5 +1,6 @@
 //! Which task of a file writes which files.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -17,7 +18,11 @@ pub(crate) struct DeclaredFiles {
 
 /// The outputs of all tasks of a file, including those that are not in the run.
 #[derive(Debug, Default)]
-pub(crate) struct Producers(PlaceIndex<Producer>);
+pub(crate) struct Producers {
+    outputs: PlaceIndex<Producer>,
+    /// The files that are left over, and belong to no task even if its pattern matches them.
+    pub(crate) leftovers: HashSet<PathBuf>,
+}
 
 /// A task, as the writer of one of its outputs.
 #[derive(Debug, Clone)]
@@ -42,12 +47,12 @@ impl DeclaredFiles {
 
 impl Producers {
     pub(crate) fn add(&mut self, output: Place, producer: Producer) {
-        self.0.add(output, producer);
+        self.outputs.add(output, producer);
     }
 
     /// The outputs that overlap with `place`.
     pub(crate) fn around(&self, place: &Place) -> Vec<(&Place, &Producer, Overlap)> {
-        self.0.around(place)
+        self.outputs.around(place)
     }
 
     /// The tasks that create `path`, or something below it.
@@ -60,6 +65,6 @@ impl Producers {
     /// Whether `path` belongs to another task than `task`: the one with the narrower pattern.
     pub(super) fn is_of_other(&self, task: &str, path: &Path) -> bool {
         let claims = self.of(path).map(|(place, it)| (place.narrowness(), *it.task != *task));
-        claims.max().is_some_and(|(_, is_other)| is_other)
+        claims.max().is_some_and(|(_, is_other)| is_other) || self.leftovers.contains(path)
     }
 }

@@ -170,6 +170,12 @@ impl TaskScan {
         before.inputs.keys().chain(self.inputs.keys()).find(has_changed).cloned()
     }
 
+    /// An input that was modified after all outputs, if there are any.
+    pub(super) fn input_after_outputs(&self) -> Option<&PathBuf> {
+        let written = self.outputs.values().filter_map(FileState::modified).max()?;
+        self.inputs.iter().find(|(_, file)| file.modified() > Some(written)).map(|(path, _)| path)
+    }
+
     /// Whether `path` is an input or an output.
     pub(super) fn has(&self, path: &Path) -> bool {
         self.inputs.contains_key(path) || self.outputs.contains_key(path)

@@ -53,14 +53,11 @@ impl Shelf {
         move_to(file, (1_u64..).map(places).find(is_free).expect("the numbers do not run out"))
     }
 
-    /// Keeps a file of a failed attempt until the task writes it again, and returns where it is. On
-    /// another file system, the file is deleted.
-    pub(super) fn keep_failed(&self, path: &Path) -> io::Result<Option<PathBuf>> {
+    /// Keeps a file of a failed attempt until the task writes it again, and returns where it is.
+    /// That fails on another file system.
+    pub(super) fn keep_failed(&self, path: &Path) -> io::Result<PathBuf> {
         let place = self.folder.join(below(FAILED, path, "~"));
-        match rename(path, &place) {
-            Ok(()) => Ok(Some(place)),
-            Err(_) => fs::remove_file(path).map(|()| None),
-        }
+        rename(path, &place).map(|()| place)
     }
 
     /// Deletes what failed attempts have written to these `paths`.

@@ -4,32 +4,35 @@
 
 shopt -s inherit_errexit 2> /dev/null || :;
 
-# Takes `exit` or `return`, the status of a pipeline, and the statuses of its programs.
+# Ends the script with a status, even from a subshell, whose own status may be dropped.
+__tripod_exit() {
+    [[ $BASH_SUBSHELL = 0 ]] || kill -s USR2 $$;
+    exit "$1";
+};
+trap 'exit 1' USR2;
+
+# Takes `always` or `asked`, the status of a pipeline, and the statuses of its programs.
 __tripod_check() {
-    local leave=$1 status=$2 place=0 code;
+    local when=$1 status=$2 place=0 code;
     shift 2;
     [[ $status = 0 && $- = *e* ]] || return "$status";
     for code; do
         place=$((place + 1));
         [[ $code = 0 || $code = 141 ]] && continue;
-        # In a function that is called as a condition, the shell ignores `set -e`.
+        # Within a condition, the shell ignores `set -e`.
         local ignored="$(trap - ERR; set -e; false; echo yes)";
-        [[ $leave = return && -n $ignored ]] && return 0;
+        [[ $when = asked && -n $ignored ]] && return 0;
         echo "tripod: program $place of $# in a pipeline has failed with exit code $code" >&2;
-        [[ $leave = return ]] && return "$code";
-        [[ -z ${__tripod_is_inside-} ]] || kill -s USR2 $$;
-        exit "$code";
+        [[ -z $ignored ]] || __tripod_exit "$code";
+        return "$code";
     done;
 };
-__tripod_pipeline='__tripod_check return "$?" "${PIPESTATUS[@]}"';
-__tripod_and='__tripod_check exit "$?" "${PIPESTATUS[@]}"';
+__tripod_pipeline='__tripod_check always "$?" "${PIPESTATUS[@]}"';
+__tripod_asked='__tripod_check asked "$?" "${PIPESTATUS[@]}"';
 
-# The shell drops the status of most substitutions, so a signal reports their failure.
 __tripod_report() {
     [[ $1 != 141 && $- = *e* ]] || return 0;
     echo "tripod: a program in a substitution has failed with exit code $1" >&2;
-    kill -s USR2 $$;
-    exit "$1";
+    __tripod_exit "$1";
 };
-__tripod_substitution='__tripod_is_inside=1; set -E; trap "__tripod_report \$?" ERR';
-trap 'exit 1' USR2;
+__tripod_substitution='set -E; trap "__tripod_report \$?" ERR';

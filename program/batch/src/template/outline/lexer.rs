@@ -121,7 +121,7 @@ impl<'a> Parser<'a> {
         let outer_documents = take(&mut self.here_documents);
         self.text = &whole[..first + len];
         if parse(self).is_err() {
-            self.forget_since(first);
+            self.outline.parts.retain(|part| part.span.start < first);
         }
         (self.start, self.end, self.depth, self.is_in_function) = outer;
         (self.text, self.position, self.here_documents) = (whole, first + len, outer_documents);

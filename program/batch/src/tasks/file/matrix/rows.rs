@@ -103,7 +103,7 @@ impl<'a> Header<'a> {
             {
                 "a second header that differs from the first".to_owned()
             }
-            None if is_total(row) => "a row that looks like a total; begin it with `# `".to_owned(),
+            None if is_total(row) => "a row that looks like a total; begin it with `# `, or rename the sample".to_owned(),
             None => return None,
         })
     }
@@ -121,10 +121,12 @@ fn values_at<'a>(row: &'a [String], positions: &[usize]) -> Vec<&'a str> {
     positions.iter().map(|position| row.get(*position).map_or("", String::as_str)).collect()
 }
 
-/// A cell such as `#12` may be a number instead.
+/// A cell such as `#12` may be a number instead, and `#N/A` is an error of a spreadsheet.
 fn is_comment(row: &[String]) -> bool {
     let text = row.first().and_then(|cell| cell.strip_prefix('#'));
-    text.is_some_and(|text| !text.starts_with(|letter: char| letter.is_ascii_digit()))
+    let is_error =
+        |text: &str| text == "N/A" || (text.ends_with(['!', '?']) && !text.contains(' '));
+    text.is_some_and(|text| !text.starts_with(|it: char| it.is_ascii_digit()) && !is_error(text))
 }
 
 /// The text in the brackets, if `row` begins a section as `[Settings]` does.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
 use super::FileTask;
+use crate::log::change::GATHERED;
 use crate::tasks::file::command::{TaskCommand, export};
 use crate::tasks::file::preamble::Preamble;
 use crate::tasks::freshness::TaskSpec;
@@ -27,7 +28,7 @@ impl FileTask {
         let variables = self.variables(preamble);
         let is_own = |name: &OsString| variables.iter().any(|(own, _)| own == name);
         let inherited = self.plain_command.inherited(&script).filter(|(name, _)| !is_own(name));
-        let gathered = gathered.map(|order| ("\"$@\"".into(), order));
+        let gathered = gathered.map(|order| (GATHERED.into(), order));
         // A script that may have gone on after a failure does not count for one that stops.
         let is_lax = !self.rules.stops_on_error && !self.command.is_list();
         let lax = is_lax.then(|| ("stop_on_error".into(), "false".into()));
