@@ -56,11 +56,11 @@ pub(crate) use forecast::HandlerEnding;
 use handoff::Handoff;
 pub(crate) use handoff::note_own_spawn;
 pub(crate) use light::Light;
-pub(crate) use probe::as_polling_thread;
+pub(crate) use probe::{as_polling_thread, note_submission};
 #[cfg(feature = "tower")]
 pub(crate) use rule::BRIEF_NS;
 pub(crate) use rule::{Awaits, SETTLE_NS, STALL_NS};
-use rule::{Gate, HeapSituation, RunPermission};
+use rule::{Gate, HeapSituation, RunPermission, line_of};
 
 /// How many threads can poll tasks without sharing a cache line. Within these bounds, there are two
 /// shards for each processor.
@@ -429,12 +429,16 @@ impl Heap {
         }) else {
             // A task that only waits for trials keeps its permits. Otherwise the whole queue would
             // move into this line, and lose the order of its tenants and forecasts. Work in place
-            // does not, so that a shutdown sees that it has not started.
+            // does not, so that a shutdown sees that it has not started. Nor does a task behind a
+            // crowd, so that further ones wait in a backlog.
             let keeps_permits = given_bytes.is_some()
                 && attempt.task.sort == Sort::Async
                 && attempt.task.batch.is_none()
                 && !attempt.task.is_in_place
-                && gate.had_room(attempt.seniority);
+                && gate.had_room(attempt.seniority)
+                && gate
+                    .line_length(line_of(attempt.class.id(), attempt.task.size_bytes.unwrap_or(0)))
+                    < class::CROWD as usize;
             attempt.state().keeps_permits |= keeps_permits;
             self.calm.end();
             self.unlock(gate);

@@ -746,7 +746,9 @@ impl<T> Task<T> {
         }
         // The scheduler's tables outlive the submitting task, so they must not count as that task's
         // heap.
-        tripod_memory::heap::uncounted(|| enqueue(self))
+        let submitted = tripod_memory::heap::uncounted(|| enqueue(self));
+        crate::heap::note_submission();
+        submitted
     }
 
     #[inline]

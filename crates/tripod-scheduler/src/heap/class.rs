@@ -135,14 +135,16 @@ impl Forecasts {
         let is_alone = work.outside_bytes.max(sending.outside_bytes) < STEP_BYTES && !work.spawns;
         let bytes = work.own_bytes.max(sending.own_bytes);
         let may_await = if work.is_known {
-            self.work.has_awaited(size_bytes)
+            self.work.has_awaited(size_bytes).filter(|_| is_alone)
         } else {
+            // The handoffs of a crowd cannot hide. Without one, a result is only what some thread has
+            // kept, and must not cost each task a full attempt.
             let only_waits =
                 !self.witnesses.hands_off() && self.work.tried(0) > TaskProgress::default();
             let is_crowd = size_bytes == 0 && members >= CROWD && only_waits;
             (is_crowd && bytes < STEP_BYTES).then_some(true)
         };
-        LightForecast::new(bytes, may_await?).filter(|_| is_alone)
+        LightForecast::new(bytes, may_await?)
     }
 }
 

@@ -26,6 +26,15 @@ pub(super) fn note_polling_thread() {
     POLLS_TASKS.with(|polls_tasks| polls_tasks.set(true));
 }
 
+/// Notes that this thread has submitted a task. What it has kept so far is the memory of such tasks
+/// and their inputs, and not a result for the next task that it wakes.
+#[inline]
+pub(crate) fn note_submission() {
+    if !POLLS_TASKS.get() {
+        take_outside_changes();
+    }
+}
+
 /// Runs code that polls tasks on a thread which does other jobs before and after.
 pub(crate) fn as_polling_thread(code: impl FnOnce()) {
     let before = POLLS_TASKS.replace(true);

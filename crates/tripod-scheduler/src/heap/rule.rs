@@ -506,7 +506,10 @@ impl Candidate {
         let free_bytes = at.load.limit_bytes.saturating_sub(at.allocated_bytes());
         let fitting = free_bytes / each_bytes.max(TRIAL_BYTES_MIN);
         let doubled = |times: u64| 1 << times.min(32);
-        fitting.min(doubled(2 * (age_ns / QUICK_NS))).max(doubled(age_ns / TRIAL_NS))
+        // The slow steps go on from the room that there is, so much room does not make them many.
+        let slowly = (fitting / 2).max(1).saturating_mul(doubled(age_ns / TRIAL_NS));
+        let quickly = doubled(2 * (age_ns / QUICK_NS));
+        fitting.max(slowly).min(quickly)
     }
 
     /// The memory that the task lacks if outliers are ignored. Refused requests teach the forecast

@@ -136,3 +136,49 @@ async fn lasting_tasks_are_not_charged_with_what_the_thread_that_wakes_them_has_
         Some(0)
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_crowd_stays_light_although_one_of_its_tasks_gets_such_blame() {
+    let (scheduler, _memory) = within(100);
+    let session = |_| {
+        let (sender, mut messages) = tokio::sync::mpsc::unbounded_channel::<()>();
+        let session = async move { while messages.recv().await.is_some() {} };
+        (sender, scheduler.submit(Task::new(session).kind("session")).unwrap())
+    };
+    let (senders, tasks): (Vec<_>, Vec<_>) = (0..TASKS).map(session).unzip();
+    sleep(SECOND).await;
+    let wake_first = || (rows(30), senders[0].send(()).unwrap());
+    let _rows = std::thread::scope(|scope| scope.spawn(wake_first).join().unwrap());
+    sleep(MS).await;
+    let before_bytes = tripod_memory::heap::outside_bytes();
+    senders[TASKS / 2..].iter().for_each(|sender| sender.send(()).unwrap());
+    sleep(MS).await;
+    let each_bytes =
+        tripod_memory::heap::outside_bytes().saturating_sub(before_bytes) / (TASKS as u64 / 2);
+    assert!(each_bytes < 300, "{each_bytes} bytes");
+    drop(senders);
+    soon(join_all(tasks)).await;
+}
+
+fn awaiting_a_spawn() -> Task<()> {
+    Task::new(async { tokio::spawn(sleep(5 * SECOND)).await.unwrap() }).kind("query")
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_that_wait_for_trials_behind_a_crowd_take_little_memory() {
+    let (scheduler, _memory) = within(100);
+    let before_bytes = tripod_memory::heap::outside_bytes();
+    let tasks = Vec::from_iter((0..TASKS).map(|_| scheduler.submit(awaiting_a_spawn()).unwrap()));
+    sleep(10 * MS).await;
+    let each_bytes = (tripod_memory::heap::outside_bytes() - before_bytes) / TASKS as u64;
+    assert!(each_bytes < 2000, "{each_bytes} bytes");
+    assert!(soon(join_all(tasks)).await.iter().all(Result::is_ok));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_slow_start_goes_on_from_the_room_that_there_is() {
+    let (scheduler, _memory) = within(64 * 64);
+    let began = Instant::now();
+    soon(join_all((0..100).map(|_| scheduler.submit(awaiting_a_spawn()).unwrap()))).await;
+    assert!(began.elapsed() <= 6100 * MS, "{:?}", began.elapsed());
+}

@@ -105,7 +105,11 @@ impl Attempt {
             self.change_forecasts(state, |forecasts| {
                 let Forecasts { work, witnesses, .. } = forecasts;
                 work.note_tried(size_bytes, before, is_handoff);
-                if has_result && (before.has_handoffs() || witnesses.accepts_result(state.polls)) {
+                let is_excused = self.class.is_crowd() && !witnesses.hands_off();
+                if has_result
+                    && (before.has_handoffs()
+                        || (!is_excused && witnesses.accepts_result(state.polls)))
+                {
                     work.raise_outside(size_bytes, outside_bytes);
                 }
                 match handoff {

@@ -248,7 +248,8 @@ impl<T: GatedTask> Gate<T> {
     /// The wait is short for a [slight](Self::is_slight) exemption. Beyond that, each running task
     /// that stays beyond the budget makes it four times as long.
     fn wait_to_start_ns(&self, it: &Candidate, at: &HeapSituation<'_>) -> u64 {
-        if it.lacking_bytes + it.lacking_native_bytes > 0 && self.is_slight(it, at) {
+        let is_untried = it.lacking_bytes + it.lacking_native_bytes == 0 && it.claim.is_trial;
+        if !is_untried && self.is_slight(it, at) {
             return SETTLE_NS;
         }
         let mut held_bytes = 0;
