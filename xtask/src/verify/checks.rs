@@ -188,6 +188,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         Check::new("pipeline", Load::Machine, with_release(root, "pipeline.py")),
         django(root),
         Check::new("celery", Load::Machine, with_release(root, "real_celery/run.sh")),
+        Check::new("real-pipeline", Load::Machine, with_release(root, "real_pipeline.py")),
         Check::new("year", Load::Machine, with_release(root, "year/year.py")),
         sweep(root),
         Check::new("rolling-upgrade", Load::Machine, words("xtask/verify/upgrade.sh")),

@@ -7,7 +7,7 @@
 //!
 //! The record of a task is voided before it runs, so a task that fails or is killed has no valid
 //! one. A new record is valid only if no file that the task may have read has changed meanwhile,
-//! and no service that it depends on has failed. A [`Claim`] locks the task against other runs from
+//! and no task that it depends on has failed. A [`Claim`] locks the task against other runs from
 //! its check until the new record is written. All of this may block for a long time.
 
 use std::collections::HashSet;
@@ -128,9 +128,9 @@ struct TrackedNode {
     /// The fingerprint and the files of this task, if it is needed and has a fingerprint. They are
     /// set before its dependents are checked.
     state: OnceLock<Fingerprinted>,
-    /// Whether this is a service that has failed. Its `state` cannot tell, because that is set
-    /// before the service starts.
-    is_failed_service: AtomicBool,
+    /// Whether this task has failed although its `state` was set before its start, as that of a
+    /// service is, or of a task that makes its temporary outputs again.
+    has_failed: AtomicBool,
 }
 
 /// The state of a task that is part of the fingerprints of its dependents.
@@ -192,7 +192,7 @@ impl TrackedTask {
                 is_needed: false,
                 opaque,
                 state: OnceLock::new(),
-                is_failed_service: AtomicBool::new(false),
+                has_failed: AtomicBool::new(false),
             });
         }
         for position in (0..nodes.len()).rev() {
@@ -256,16 +256,19 @@ impl TrackedTask {
         Ok(paths)
     }
 
-    /// Deletes the outputs, which are temporary. A file that somebody has changed stays.
+    /// Deletes the outputs, which are temporary. A file stays if somebody has changed it, or if
+    /// it was adopted among others.
     pub(crate) fn remove_outputs(&self) -> io::Result<()> {
         let record = self.graph.records.read(&self.key()).filter(|record| !record.is_void);
         let outputs = self.spec().files.outputs.entries(&self.spec().files.directory)?;
         let inputs = self.spec().files.inputs.find(&self.spec().files.directory)?;
         let Some(record) = record else { return Ok(()) };
+        let is_spelled =
+            |path| self.spec().files.outputs.spells(&self.spec().files.directory, path);
         for path in outputs.files().filter(|path| outputs.has_more_precisely(path, &inputs)) {
             let name = digest::name_of(path);
             let known = record.outputs.get(&name);
-            let known = known.filter(|known| known.is_created || !inputs.has(path));
+            let known = known.filter(|known| known.is_created || is_spelled(path));
             let seen = self.node().state.get().and_then(|state| state.outputs.get(path));
             let is_unchanged =
                 |known| seen.map_or_else(|| digest::is_at(known, path), |it| it.is_still_at(path));
@@ -286,10 +289,9 @@ impl TrackedTask {
         Some(&self.graph.nodes[position].spec.name)
     }
 
-    /// Notes that this task, a service, has failed. From now on, no task that depends on the
-    /// service is recorded.
-    pub(crate) fn note_service_failure(&self) {
-        self.node().is_failed_service.store(true, Ordering::Release);
+    /// Notes that this task has failed. From now on, no task that depends on it is recorded.
+    pub(crate) fn note_failure(&self) {
+        self.node().has_failed.store(self.node().state.get().is_some(), Ordering::Release);
     }
 
     fn pass(&self) -> Freshness {

@@ -400,13 +400,10 @@ impl<'a> TaskGraph<'a> {
     }
 
     /// Notes that a job has failed. Call this before [`ended`](Self::ended): with `may_fail`, the
-    /// dependents of a service then run without it, and their results must not count as up to date.
+    /// dependents of a task then run without it, and their results must not count as up to date.
     pub(crate) fn note_failure(&mut self, number: u64) {
         self.failed.extend(self.work.task(number).map(|_| index_of(number)));
-        let is_service = self.work.task(number).is_some_and(|task| task.service().is_some());
-        if let Some(service) = self.tracked(number).filter(|_| is_service) {
-            service.note_service_failure();
-        }
+        self.tracked(number).into_iter().for_each(TrackedTask::note_failure);
     }
 
     /// Handles the end of a job: releases or omits the jobs that depend on it, and stops the

@@ -39,7 +39,7 @@ impl ScriptRules {
         let text = script.as_bytes();
         let mut parts = if self.stops_on_error { Outline::of(text)?.parts } else { Vec::new() };
         parts.retain(|part| can_be_checked(part, text));
-        let has_pipeline = || parts.iter().any(|part| part.kind != PartKind::Substitution);
+        let has_pipeline = || parts.iter().any(|part| !is_substitution(part));
         let mut program = match shell.bash_for(text).filter(|_| !parts.is_empty()) {
             Some((bash, options)) => {
                 let text = [(options + &in_one_line(CHECKS)).into(), with_checks(text, &parts)];
@@ -65,11 +65,15 @@ impl ScriptRules {
     }
 }
 
+fn is_substitution(part: &ScriptPart) -> bool {
+    matches!(part.kind, PartKind::Substitution | PartKind::Input)
+}
+
 /// Whether a check leaves the meaning of the script as it is. A check would hide the statuses of
 /// the commands before it, and `$(< file)` must have no other command.
 fn can_be_checked(part: &ScriptPart, script: &[u8]) -> bool {
     let has = |text: &[u8], word: &str| memchr::memmem::find(text, word.as_bytes()).is_some();
-    if part.kind == PartKind::Substitution {
+    if is_substitution(part) {
         let commands = script[part.span.clone()].trim_ascii();
         let is_file = commands.starts_with(b"<") && !commands.contains(&b'|');
         return !(is_file || has(commands, "$?") || has(commands, "PIPESTATUS"));
@@ -90,6 +94,7 @@ fn with_checks(script: &[u8], parts: &[ScriptPart]) -> Vec<u8> {
             // The status of a loop is that of its last command, which is often a mere condition.
             PartKind::WritingLoop => ("{ ", "; :; }"),
             PartKind::Substitution => (r#"eval "${__tripod_substitution-}"; "#, ""),
+            PartKind::Input => (r#"eval "${__tripod_input-}"; "#, ""),
         };
         [(span.start, before), (span.end, after)]
     };
@@ -155,6 +160,8 @@ mod tests {
             "f() { false; true; }; : $(f)",
             ": $(( $(false | wc -l) / 4 ))",
             "cat <(false)",
+            "cat <(false) && true",
+            "false | cat || status=$?",
             "cat <<E\n$(false)\nE",
             "cat <<E | false | cat\nE",
             "echo $no_such_variable",
@@ -192,7 +199,9 @@ mod tests {
             "f() { true | false; }; f || echo y",
             "f() { : $(false); }; f && echo y",
             "[ $(false | wc -l) = 0 ] && echo y",
-            "yes | grep -q y || exit 1; echo y",
+            "(echo y; false) | grep -q y || exit 1; echo y",
+            "(echo y; false) | grep -Eq 'y|n' && echo y",
+            "f() { cat <(false); }; if f; then echo y; fi",
             "x=$(false | cat) || true; echo y",
             "echo $(false || true) $([ -n '' ] && echo n) y",
             "for x in y n; do [ $x = y ] && echo $x; done | cat",

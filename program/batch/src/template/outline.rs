@@ -15,8 +15,6 @@ mod lexer;
 
 /// A script that is nested more deeply is refused.
 const DEPTH_MAX: usize = 100;
-/// The commands that only ever ask.
-const TESTS: [&str; 3] = ["[", "[[", "test"];
 const CLOSERS: [&str; 8] = ["then", "elif", "else", "fi", "do", "done", "esac", "}"];
 
 #[derive(Debug, Default)]
@@ -41,8 +39,10 @@ pub(crate) enum PartKind {
     AskedPipeline,
     /// A loop that writes into a pipeline.
     WritingLoop,
-    /// The commands in `$(...)`, `<(...)` or backquotes.
+    /// The commands in `$(...)` or backquotes.
     Substitution,
+    /// The commands in `<(...)`.
+    Input,
 }
 
 /// A script that does not follow the grammar.
@@ -92,9 +92,13 @@ impl Outline {
         parser.list_until(Token::End)?;
         for (_, body) in parser.functions.iter().filter(|(name, _)| parser.asked.contains(name)) {
             let parts = parser.outline.parts.iter_mut();
-            let inner =
-                parts.filter(|it| it.kind == PartKind::Pipeline && body.contains(&it.span.start));
-            inner.for_each(|part| part.kind = PartKind::AskedPipeline);
+            for part in parts.filter(|part| body.contains(&part.span.start)) {
+                part.kind = match part.kind {
+                    PartKind::Pipeline => PartKind::AskedPipeline,
+                    PartKind::Input => PartKind::Substitution,
+                    other => other,
+                };
+            }
         }
         Ok(parser.outline)
     }
@@ -130,7 +134,6 @@ impl<'a> Parser<'a> {
         let (start, mut is_after_or) = (self.start, false);
         loop {
             let own_start = self.start;
-            let is_test = self.token == Token::Arithmetic || TESTS.iter().any(|it| self.is(it));
             self.pipeline()?;
             if is_after_or && !self.gives_up(own_start..self.end) {
                 self.note_question(start..own_start);
@@ -138,7 +141,7 @@ impl<'a> Parser<'a> {
             if !matches!(self.token, Token::And | Token::Or) {
                 return Ok(());
             }
-            if is_test {
+            if is_test(&self.text[own_start..self.end]) {
                 self.note_question(own_start..self.end);
             }
             is_after_or = self.token == Token::Or;
@@ -233,9 +236,9 @@ impl<'a> Parser<'a> {
             let has_else = self.is("else");
             let otherwise = if has_else { self.commands_after_keyword()? } else { 0..0 };
             let text = &self.text[condition.clone()];
-            let is_test =
-                words(text).next().is_some_and(|word| TESTS.iter().any(|it| it.as_bytes() == word));
-            if is_test || !self.gives_up(if text.starts_with(b"!") { then } else { otherwise }) {
+            if is_test(text)
+                || !self.gives_up(if text.starts_with(b"!") { then } else { otherwise })
+            {
                 self.note_question(condition);
             }
             if has_else || !self.is("elif") {
@@ -326,12 +329,13 @@ impl<'a> Parser<'a> {
         self.outline.parts.push(ScriptPart { kind, span });
     }
 
-    /// Whether the commands in `span` may end the script or a function with a failure.
+    /// Whether the commands in `span` may end the script or a function with a failure, now or with a
+    /// status that they save.
     fn gives_up(&self, span: Range<usize>) -> bool {
         let has_exit = |span: Range<usize>| {
             let words = Vec::from_iter(words(&self.text[span]).chain([&b""[..]]));
             let ends = |[word, next]: &[&[u8]; 2]| {
-                matches!(*word, b"exit" | b"return" | b"false") && *next != b"0"
+                matches!(*word, b"exit" | b"return" | b"false" | b"?") && *next != b"0"
             };
             words.array_windows().any(ends)
         };
@@ -369,6 +373,19 @@ impl<'a> Parser<'a> {
         let before = if self.token == Token::End { before } else { &self.text[..self.start] };
         SyntaxError { line: before.split(|byte| *byte == b'\n').count() }
     }
+}
+
+/// Whether a condition does nothing but ask: it is a test, or ends in `grep -q`.
+fn is_test(condition: &[u8]) -> bool {
+    let last =
+        condition.rsplit(|byte| *byte == b'|').find(|it| words(it).any(|word| word == b"grep"));
+    let is_quiet = |word: &[u8]| {
+        word == b"--quiet"
+            || matches!(word, [b'-', flags @ ..] if flags.contains(&b'q') && flags[0] != b'-')
+    };
+    condition.starts_with(b"((")
+        || words(condition).next().is_some_and(|word| matches!(word, b"[" | b"[[" | b"test"))
+        || last.is_some_and(|grep| words(grep).any(is_quiet))
 }
 
 /// Splits commands roughly into words.

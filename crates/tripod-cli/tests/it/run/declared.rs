@@ -114,8 +114,10 @@ fn outputs_on_another_file_system_are_set_aside_there() {
     let script = r#"
         far=$(mktemp -d -p /dev/shm); trap 'rm -r $far' EXIT; ln -s $far far
         task a 'cat in >> far/out; grep -q good in' 'inputs = "in"' 'outputs = "far/out"'
-        for text in good1 good2 bad; do echo $text > in; t; done; cat far/out; ls -A far/"#;
-    check(script, "exit 1\ngood2\nout\n");
+        for text in good1 good2 bad; do echo $text > in; t; done; cat far/out; ls -A far/
+        task b 'cp in far/dir/$(cat in)' 'inputs = "in"' 'outputs = "far/dir/"'
+        for text in 1 2; do echo $text > in; t b; done; ls -A far/dir"#;
+    check(script, "exit 1\ngood2\nout\n2\n");
 }
 
 #[test]

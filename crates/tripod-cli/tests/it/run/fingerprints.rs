@@ -116,10 +116,7 @@ fn a_task_runs_again_once_its_service_no_longer_fails() {
         let tasks =
             db.to_owned() + &between + &task("test", "", "inputs = 'spec'\nafter = 'between'");
         let said = stderr(&run(&dir, &tasks, &[]));
-        assert!(
-            said.contains("test will run again next time: the service db has failed"),
-            "{said}"
-        );
+        assert!(said.contains("test will run again next time: db has failed"), "{said}");
         write(&dir, "up", "");
         runs_once(&dir, &tasks, "test\n");
     }

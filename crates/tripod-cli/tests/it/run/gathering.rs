@@ -52,6 +52,7 @@ fn a_task_that_may_read_leftovers_does_not_run() {
         ("find -name \"*.part\" | sort | xargs cat", "inputs = '*.part'"),
         ("cat *.part", "after = 'align:1:1'"),
         (": \"$@\"; cat *.part", "after = 'align'"),
+        ("cat $(dirname \"$1\")/*.part", "after = 'align'"),
     ] {
         let script = format!(
             r#"{LANES}

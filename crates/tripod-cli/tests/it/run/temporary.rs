@@ -36,3 +36,22 @@ fn a_task_does_not_run_if_they_cannot_be_made_again() {
         format!("{CHAIN}\nshow; echo false > a.sh; rm d; show; said '1 failed'; said '2 not run'");
     check(&script, "abcd c d\naexit 1\n c\n");
 }
+
+#[test]
+fn a_result_that_was_made_without_them_is_not_up_to_date() {
+    let script = r#"
+        task a '[ ! -e fail ]; echo a > a' 'outputs = "a"' 'temporary = true' 'may_fail = true'
+        task b 'cat "$@" < /dev/null > b' 'after = "a"' 'outputs = "b"'
+        t; rm b; touch fail; t; rm fail; t; cat b"#;
+    check(script, "a\n");
+}
+
+#[test]
+fn adopting_looks_past_them_and_deletes_nothing_unknown() {
+    let script = r#"
+        task a 'cp in dir' 'inputs = "in"' 'outputs = "dir/"' 'temporary = true'
+        task b 'cp dir/in b' 'after = "a"' 'outputs = "b"'
+        echo old > b; touch -d yesterday b; echo new > in; t --adopt; t; cat b
+        rm -r .tripod; mkdir dir; echo mine > dir/notes; touch b; t --adopt; t; cat dir/notes"#;
+    check(script, "new\nmine\n");
+}

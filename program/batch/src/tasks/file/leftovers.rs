@@ -32,10 +32,14 @@ pub(super) fn refusals(tasks: &[FileTask], leftovers: &[Leftover]) -> Vec<Option
         };
         let former =
             gone.iter().find(|(_, former)| task.selections.iter().any(|it| selects(it, former)));
-        let former =
-            former.filter(|_| !task.gathers).map(|(leftover, _)| (*leftover, &*leftover.files[0]));
+        let wildcards =
+            NamedFiles::of(task.command_text().as_ref(), &task.files.directory).patterns;
+        let reads_only_given = task.gathers && wildcards.is_empty();
+        let former = former
+            .filter(|_| !reads_only_given)
+            .map(|(leftover, _)| (*leftover, &*leftover.files[0]));
         former
-            .or_else(|| matched(task, tasks, &files))
+            .or_else(|| matched(task, wildcards, tasks, &files))
             .map(|(leftover, path)| reason(leftover, path))
     };
     let may_read = |task: &&FileTask| !(task.is_group || task.is_always || task.is_service);
@@ -58,15 +62,15 @@ fn sources_of_matrices(tasks: &[FileTask]) -> HashMap<&str, BTreeSet<&str>> {
     sources
 }
 
-/// A file that a wildcard in the task's command matches, or that its `inputs` take in without
+/// A file that the `wildcards` of the task's command match, or that its `inputs` take in without
 /// naming it. So does a directory that it gathers from another of the `tasks`.
 fn matched<'a>(
     task: &FileTask,
+    wildcards: Vec<String>,
     tasks: &[FileTask],
     files: &PlaceIndex<(&'a Leftover, &'a Path)>,
 ) -> Option<(&'a Leftover, &'a Path)> {
     let directory = &task.files.directory;
-    let wildcards = NamedFiles::of(task.command_text().as_ref(), directory).patterns;
     let wildcards = FileSet::parse(wildcards).unwrap_or_default().places(Path::new(""));
     let inputs = task.files.input_places().into_iter().filter(|it| !it.is_all_over(directory));
     let gathered = task.listed.iter().flat_map(|need| tasks[*need].files.output_places());

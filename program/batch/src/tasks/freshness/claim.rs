@@ -46,8 +46,8 @@ pub(crate) enum NotRecorded {
     Obstacle(Change),
     #[error("{} changed while it ran", one_line(.0))]
     InputChanged(PathBuf),
-    #[error("the service {} has failed", one_line(.0))]
-    ServiceFailed(String),
+    #[error("{} has failed", one_line(.0))]
+    DependencyFailed(String),
     #[error("cannot record its files: {0}")]
     Write(io::Error),
 }
@@ -100,7 +100,7 @@ impl Claim {
         let Some(clearing) = self.clearing().take() else {
             return verdict.map(|()| has_succeeded.then(Created::default));
         };
-        let shelf = Shelf::of(&graph.records)?;
+        let shelf = self.shelf()?;
         if has_succeeded {
             return Ok(Some(clearing.commit(&shelf, moves)?));
         }
@@ -149,7 +149,7 @@ impl Claim {
         let none = Digests::new();
         let seen = self.before.as_ref().map_or(&none, |scan| &scan.record.outputs);
         let planned = Clearing::plan(&self.task, &old, seen)?;
-        self.clearing().insert(planned).clear(records, &Shelf::of(records)?)
+        self.clearing().insert(planned).clear(records, &self.shelf()?)
     }
 
     fn check_outputs(&self) -> Result<(), Breach> {
@@ -166,9 +166,14 @@ impl Claim {
         {
             return Some(NotRecorded::InputChanged(path));
         }
-        let has_failed = |node: &&TrackedNode| node.is_failed_service.load(Ordering::Acquire);
-        let service = self.task.upstream().find(has_failed)?;
-        Some(NotRecorded::ServiceFailed(service.spec.name.clone()))
+        let has_failed = |node: &&TrackedNode| node.has_failed.load(Ordering::Acquire);
+        let failed = self.task.upstream().find(has_failed)?;
+        Some(NotRecorded::DependencyFailed(failed.spec.name.clone()))
+    }
+
+    fn shelf(&self) -> io::Result<Shelf> {
+        let DeclaredFiles { directory, outputs, .. } = &self.task.spec().files;
+        Ok(Shelf::of(&self.task.graph.records)?.for_outputs(outputs, directory))
     }
 
     fn clearing(&self) -> MutexGuard<'_, Option<Clearing>> {

@@ -134,7 +134,8 @@ impl Clearing {
     ) -> Option<String> {
         let shelf = Shelf::of(records).ok()?;
         let stored: Self = record::read_json(&shelf.waiting().join(format!("{key}.json")))?;
-        let name = one_line(&stored.task);
+        let (name, shelf) =
+            (one_line(&stored.task), shelf.for_outputs(&stored.outputs, &stored.directory));
         match (stored.v == VERSION).then(|| stored.undo(&shelf, producers, Undoing::KilledRun))? {
             Ok(moves) => Some(format!("{name} was cut short in an earlier run; {}", moves.text()?)),
             Err(error) => Some(format!("cannot restore the outputs of {name}: {error}")),

@@ -132,10 +132,14 @@ impl FileSet {
         each.filter_map(|(pattern, parts)| folder(pattern, parts)).collect()
     }
 
-    /// Whether a pattern without a wildcard is just `path`.
+    /// The paths of the patterns without a wildcard.
+    pub(super) fn spelled(&self, directory: &Path) -> impl Iterator<Item = PathBuf> {
+        let all = self.including().flat_map(|pattern| &pattern.paths);
+        all.map(|parts| named_path(directory, parts)).filter(|it| it.1.is_empty()).map(|it| it.0)
+    }
+
     pub(super) fn spells(&self, directory: &Path, path: &Path) -> bool {
-        let mut all = self.including().flat_map(|pattern| &pattern.paths);
-        all.any(|parts| matches!(named_path(directory, parts), (named, []) if named == path))
+        self.spelled(directory).any(|spelled| spelled == path)
     }
 
     /// A place for each alternative of each pattern.

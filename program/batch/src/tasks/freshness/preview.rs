@@ -108,7 +108,7 @@ impl TrackedTask {
             _ if spec.files.outputs.is_empty() => Adoption::Needless,
             Some(obstacle) => Adoption::Refused(obstacle.to_string()),
             None if let Some(input) =
-                scan.input_after_outputs().filter(|_| !self.graph.is_forced) =>
+                scan.input_after_outputs(self.upstream()).filter(|_| !self.graph.is_forced) =>
             {
                 let input = one_line(input);
                 Adoption::Refused(format!(

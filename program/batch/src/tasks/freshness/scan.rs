@@ -170,10 +170,16 @@ impl TaskScan {
         before.inputs.keys().chain(self.inputs.keys()).find(has_changed).cloned()
     }
 
-    /// An input that was modified after all outputs, if there are any.
-    pub(super) fn input_after_outputs(&self) -> Option<&PathBuf> {
+    /// A file that was modified after all outputs, if there are any: an input, or one that the
+    /// `upstream` tasks read.
+    pub(super) fn input_after_outputs<'a>(
+        &'a self,
+        upstream: impl Iterator<Item = &'a TrackedNode>,
+    ) -> Option<&'a PathBuf> {
         let written = self.outputs.values().filter_map(FileState::modified).max()?;
-        self.inputs.iter().find(|(_, file)| file.modified() > Some(written)).map(|(path, _)| path)
+        let earlier = upstream.filter_map(|node| node.state.get()).flat_map(|state| &state.inputs);
+        let mut inputs = self.inputs.iter().chain(earlier);
+        inputs.find(|(_, file)| file.modified() > Some(written)).map(|(path, _)| path)
     }
 
     /// Whether `path` is an input or an output.

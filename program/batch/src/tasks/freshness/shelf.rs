@@ -1,7 +1,7 @@
 //! The places where files go that must not stay among the outputs of a task.
 //!
 //! They are folders beside the records. A file on another file system goes to a folder `.tripod`
-//! beside itself instead, so nothing is ever copied. No file keeps its extension, so that a search
+//! beside its directory of outputs instead, so nothing is ever copied. No file keeps its extension, so that a search
 //! for results does not find it.
 
 use std::ffi::OsStr;
@@ -11,6 +11,7 @@ use std::path::{Component, Path, PathBuf};
 
 use tripod_os::private;
 
+use super::file_set::FileSet;
 use super::record::RecordStore;
 use crate::log::location::PROJECT_DIR;
 
@@ -24,11 +25,18 @@ const KEPT: &str = "kept";
 #[derive(Debug, Clone)]
 pub(super) struct Shelf {
     folder: PathBuf,
+    /// The outputs that patterns name exactly. Some may be directories.
+    outputs: Vec<PathBuf>,
 }
 
 impl Shelf {
     pub(super) fn of(records: &RecordStore) -> io::Result<Self> {
-        Ok(Self { folder: records.folder()? })
+        Ok(Self { folder: records.folder()?, outputs: Vec::new() })
+    }
+
+    /// The shelf for a task with these `outputs` in `directory`.
+    pub(super) fn for_outputs(self, outputs: &FileSet, directory: &Path) -> Self {
+        Self { outputs: outputs.spelled(directory).collect(), ..self }
     }
 
     /// The folder with a file `KEY.json` for each attempt that is under way or was killed.
@@ -49,7 +57,7 @@ impl Shelf {
     /// Keeps the `file` that belongs at `path` for good. Returns where it is.
     pub(super) fn keep(&self, file: &Path, path: &Path) -> io::Result<PathBuf> {
         let places = |copy| self.places(path, &below(KEPT, path, &format!(".~{copy}~")));
-        let is_free = |places: &[PathBuf; 2]| !places.iter().any(|place| is_there(place));
+        let is_free = |places: &[PathBuf; 3]| !places.iter().any(|place| is_there(place));
         move_to(file, (1_u64..).map(places).find(is_free).expect("the numbers do not run out"))
     }
 
@@ -75,8 +83,11 @@ impl Shelf {
         }
     }
 
-    fn places(&self, path: &Path, name: &Path) -> [PathBuf; 2] {
-        [self.folder.join(name), path.with_file_name(PROJECT_DIR).join(name)]
+    fn places(&self, path: &Path, name: &Path) -> [PathBuf; 3] {
+        let top = self.outputs.iter().find(|output| path.starts_with(output));
+        let beside = |path: &Path| path.with_file_name(PROJECT_DIR).join(name);
+        // The directory of outputs may itself be where the file system begins.
+        [self.folder.join(name), beside(top.map_or(path, PathBuf::as_path)), beside(path)]
     }
 }
 
@@ -92,13 +103,14 @@ fn below(folder: &str, path: &Path, suffix: &str) -> PathBuf {
     place.into()
 }
 
-fn move_to(file: &Path, [central, beside]: [PathBuf; 2]) -> io::Result<PathBuf> {
-    let moved = match rename(file, &central) {
-        Err(error) if error.kind() == ErrorKind::CrossesDevices => {
-            rename(file, &beside).map(|()| beside)
+fn move_to(file: &Path, places: [PathBuf; 3]) -> io::Result<PathBuf> {
+    let mut moved = Err(ErrorKind::CrossesDevices.into());
+    for place in places {
+        if moved.as_ref().is_err_and(|error: &io::Error| error.kind() == ErrorKind::CrossesDevices)
+        {
+            moved = rename(file, &place).map(|()| place);
         }
-        moved => moved.map(|()| central),
-    };
+    }
     moved.map_err(|error| io::Error::other(format!("cannot move {}: {error}", file.display())))
 }
 

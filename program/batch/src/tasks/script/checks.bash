@@ -22,7 +22,7 @@ __tripod_check() {
         # Within a condition, the shell ignores `set -e`.
         local ignored="$(trap - ERR; set -e; false; echo yes)";
         [[ $when = asked && -n $ignored ]] && return 0;
-        echo "tripod: program $place of $# in a pipeline has failed with exit code $code" >&2;
+        echo "tripod: program $place of $# in a pipeline has failed with exit code $code; if that is fine, add || true" >&2;
         [[ -z $ignored ]] || __tripod_exit "$code";
         return "$code";
     done;
@@ -32,7 +32,10 @@ __tripod_asked='__tripod_check asked "$?" "${PIPESTATUS[@]}"';
 
 __tripod_report() {
     [[ $1 != 141 && $- = *e* ]] || return 0;
-    echo "tripod: a program in a substitution has failed with exit code $1" >&2;
+    echo "tripod: a program in a substitution has failed with exit code $1; if that is fine, add || true" >&2;
+    trap - EXIT;
     __tripod_exit "$1";
 };
 __tripod_substitution='set -E; trap "__tripod_report \$?" ERR';
+# Nothing ever sees the status of `<(...)`, not even a condition.
+__tripod_input='set -E; trap "__tripod_report \$?" ERR EXIT';

@@ -130,7 +130,7 @@ impl<'a> Parser<'a> {
     fn word(&mut self) -> Parsed {
         loop {
             match self.rest() {
-                [b'<', b'(', ..] => self.substitution()?,
+                [b'<', b'(', ..] => self.substitution(PartKind::Input)?,
                 // Nothing waits for these commands, so their failure may come after the script's end.
                 [b'>', b'(', ..] => {
                     self.position += 2;
@@ -184,7 +184,7 @@ impl<'a> Parser<'a> {
                 self.position += 2;
                 self.enclosed(b')')?;
             }
-            [b'$', b'(', ..] => self.substitution()?,
+            [b'$', b'(', ..] => self.substitution(PartKind::Substitution)?,
             [b'$', rest @ ..] => {
                 let name = rest.strip_prefix(b"{");
                 if matches!(name.unwrap_or(rest), [b'@' | b'*' | b'1'..=b'9', ..]) {
@@ -204,10 +204,10 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    fn substitution(&mut self) -> Parsed {
+    fn substitution(&mut self, kind: PartKind) -> Parsed {
         self.position += 2;
         let span = self.commands_in_word(Token::Close)?;
-        self.add(PartKind::Substitution, span);
+        self.add(kind, span);
         Ok(())
     }
 
