@@ -33,7 +33,7 @@ mod tasks;
 /// Explain why a command, or the whole run, took as long as it did.
 #[derive(Debug, Args)]
 pub(crate) struct WhyArgs {
-    /// Number or argument of the command, or the name of a task, step or sample [default: the run as a whole]
+    /// Number or argument of the command, or a task, step or sample [default: the run as a whole]
     #[arg(value_name = "COMMAND")]
     command: Option<String>,
 

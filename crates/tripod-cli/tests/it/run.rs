@@ -84,8 +84,8 @@ fn task_results(output: &Output) -> Vec<String> {
 }
 
 /// Runs a script of bash, and compares its output. In the script, `task NAME COMMAND FIELD...` adds
-/// a task to `tasks.toml`. `t` runs that file, keeps the messages in `err`, and prints any exit code
-/// but 0. `said TEXT` prints these messages if they lack the text.
+/// a task to `tasks.toml`. `t` runs that file, keeps the messages in `err`, and prints any exit
+/// code but 0. `said TEXT` prints these messages if they lack the text.
 #[track_caller]
 fn check(script: &str, expected: &str) {
     let setup = r#"

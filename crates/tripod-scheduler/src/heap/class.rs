@@ -137,8 +137,8 @@ impl Forecasts {
         let may_await = if work.is_known {
             self.work.has_awaited(size_bytes).filter(|_| is_alone)
         } else {
-            // The handoffs of a crowd cannot hide. Without one, a result is only what some thread has
-            // kept, and must not cost each task a full attempt.
+            // The handoffs of a crowd cannot hide. Without one, a result is only what some thread
+            // has kept, and must not cost each task a full attempt.
             let only_waits =
                 !self.witnesses.hands_off() && self.work.tried(0) > TaskProgress::default();
             let is_crowd = size_bytes == 0 && members >= CROWD && only_waits;

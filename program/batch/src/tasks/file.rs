@@ -1,9 +1,9 @@
 //! Reads a task file.
 //!
 //! [`source`] finds the file, and [`syntax`] parses TOML or JSON into entries. [`preamble`]
-//! interprets the keys for the whole file, and [`task`] the fields of each task. [`data_flow`] finds
-//! who reads whose outputs, and [`order`] sorts and selects the tasks. A [`TaskList`] goes through
-//! these steps.
+//! interprets the keys for the whole file, and [`task`] the fields of each task. [`data_flow`]
+//! finds who reads whose outputs, and [`order`] sorts and selects the tasks. A [`TaskList`] goes
+//! through these steps.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -22,8 +22,8 @@ use super::freshness::{
 use super::positions::Positions;
 use super::work::{CommandOptions, Gathering, NamedTask, Temporary, Wording};
 use crate::template::{Shell, may_change_parameters};
-use data_flow::Bond;
 use error::{Problem, TaskFileError};
+use link::Bond;
 pub use matrix::Sources;
 use preamble::Preamble;
 pub use source::TaskFile;
@@ -35,6 +35,7 @@ mod dotenv;
 mod error;
 mod hint;
 mod leftovers;
+mod link;
 mod matrix;
 mod names;
 mod object;

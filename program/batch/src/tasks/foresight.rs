@@ -60,8 +60,8 @@ fn of_changes(changes: &[Change], may_get_inputs: bool) -> Prospect {
     }
 }
 
-/// Corrects the prospects of services and of tasks whose temporary outputs are absent. Both run only
-/// for their users, unless they have none.
+/// Corrects the prospects of services and of tasks whose temporary outputs are absent. Both run
+/// only for their users, unless they have none.
 fn follow_users(tasks: &[NamedTask], is_absent: &[bool], prospects: &mut [Prospect]) {
     // For each task, whether one of its dependents runs; `None` if it has none.
     let mut is_needed = vec![None; tasks.len()];
@@ -83,8 +83,8 @@ fn follow_users(tasks: &[NamedTask], is_absent: &[bool], prospects: &mut [Prospe
     }
 }
 
-/// Records the present outputs of `tasks` as their results. Returns how many tasks were adopted, and
-/// the name of each that could not be, with the reason.
+/// Records the present outputs of `tasks` as their results. Returns how many tasks were adopted,
+/// and the name of each that could not be, with the reason.
 pub fn adopt(tasks: &[NamedTask]) -> (usize, Vec<(&str, String)>) {
     let (mut count, mut refused) = (0, Vec::new());
     for task in tasks {

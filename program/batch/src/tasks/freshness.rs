@@ -297,6 +297,8 @@ impl TrackedTask {
     fn pass(&self) -> Freshness {
         match self.scan(None) {
             Ok(mut scan) => {
+                // With these permissions, the fingerprint is the one in most records of version 1.
+                scan.record.inputs.values_mut().for_each(|digest| digest.mode = Some(0o644));
                 scan.record.migrated = self.spec().files.inputs.is_empty()
                     && self.dependencies().all(TrackedNode::is_migrated);
                 self.publish(scan);

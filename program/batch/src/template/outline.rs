@@ -329,8 +329,8 @@ impl<'a> Parser<'a> {
         self.outline.parts.push(ScriptPart { kind, span });
     }
 
-    /// Whether the commands in `span` may end the script or a function with a failure, now or with a
-    /// status that they save.
+    /// Whether the commands in `span` may end the script or a function with a failure, now or with
+    /// a status that they save.
     fn gives_up(&self, span: Range<usize>) -> bool {
         let has_exit = |span: Range<usize>| {
             let words = Vec::from_iter(words(&self.text[span]).chain([&b""[..]]));

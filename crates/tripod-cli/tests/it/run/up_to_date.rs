@@ -196,3 +196,19 @@ fn stored_records_and_events_are_read() {
     }
     assert_eq!(build(), ["build succeeded", "db succeeded"], "a damaged record is none");
 }
+
+/// A pipeline with `stop_on_error`, a sheet with an unused column and an executable input, and the
+/// records of version 1 that a run of it has left.
+const STORED_PIPELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/tasks-1-pipeline");
+
+#[test]
+fn a_pipeline_with_records_of_version_1_stays_up_to_date_task_by_task() {
+    let script = format!(
+        r#"cp -r '{STORED_PIPELINE}/.' .; mkdir .tripod; mv records .tripod/tasks
+        t sort:a; t; jq .v .tripod/tasks/*.json | xargs
+        chmod 700 step.sh; t
+        sed -i s/,y/,z/ samples.csv; t; t
+        sed -i /^a/d samples.csv; t; said 'it may read out/a'"#
+    );
+    super::check(&script, "2 2 2\nsort b\nall\nexit 1\n");
+}

@@ -4,29 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::error::Problem;
+use super::link::{Bond, Reading};
 use super::task::FileTask;
-use crate::tasks::freshness::{Narrowness, Overlap, Place, Producer, Producers};
-
-/// A task whose outputs are among the inputs of another.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Reading {
-    pub(super) position: usize,
-    pub(super) bond: Bond,
-    /// How narrow the pattern of the input is.
-    pub(super) narrowness: Narrowness,
-}
-
-/// How sure it is that a task needs an output. In a cycle, the weakest bond gives way.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Bond {
-    /// The input is as wide as `.`, or the output is that of a formatter. The writer goes first if
-    /// it is in the run anyway, and is not added to it.
-    Loose,
-    /// A directory or a wildcard takes in the output.
-    Firm,
-    /// Both tasks name the same file.
-    Certain,
-}
+use crate::tasks::freshness::{Overlap, Place, Producer, Producers};
 
 /// Indexes the outputs of `tasks`, and sets the `reads` of each.
 ///
@@ -54,12 +34,6 @@ pub(super) fn connect(tasks: &mut [FileTask]) -> Result<Producers, Vec<Problem>>
         tasks[position].reads = reads;
     }
     Ok(producers)
-}
-
-impl Reading {
-    pub(super) fn strength(&self) -> (Bond, Narrowness) {
-        (self.bond, self.narrowness)
-    }
 }
 
 fn index(tasks: &[FileTask]) -> Result<Producers, Vec<Problem>> {

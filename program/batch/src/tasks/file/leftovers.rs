@@ -8,7 +8,8 @@ use std::path::Path;
 
 use tripod_text::printable::one_line;
 
-use super::names::{Selection, TaskNames};
+use super::link::Selection;
+use super::names::TaskNames;
 use super::task::FileTask;
 use crate::named_files::NamedFiles;
 use crate::tasks::freshness::{FileSet, Leftover, Overlap, Place, PlaceIndex};

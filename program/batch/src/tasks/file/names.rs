@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::error::Problem;
 use super::hint::suggest;
+use super::link::Selection;
 use super::task::FileTask;
-use super::value::Pairs;
+
+type PositionsByValues = HashMap<String, Vec<usize>>;
 
 pub(super) struct TaskNames<'a> {
     tasks: &'a [FileTask],
@@ -17,7 +19,7 @@ pub(super) struct TaskNames<'a> {
     /// The variables of each matrix, in alphabetical order.
     variables: HashMap<&'a str, BTreeSet<&'a str>>,
     /// For a matrix and some of its variables: the positions of its tasks by their values.
-    by_values: HashMap<(&'a str, Vec<&'a str>), HashMap<String, Vec<usize>>>,
+    by_values: HashMap<(&'a str, Vec<&'a str>), PositionsByValues>,
 }
 
 /// The tasks that a name stands for.
@@ -25,13 +27,6 @@ pub(super) struct Named {
     pub(super) positions: Vec<usize>,
     /// Set unless the name is that of a single task.
     pub(super) selection: Option<Selection>,
-}
-
-/// All tasks of a matrix that have these values, however many there are.
-#[derive(Debug, Clone)]
-pub(super) struct Selection {
-    pub(super) family: String,
-    pub(super) values: Pairs,
 }
 
 impl<'a> TaskNames<'a> {

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashSet};
 
-use super::data_flow::{Bond, Reading};
 use super::error::{PROBLEMS_MAX, Problem, TaskFileError};
+use super::link::{Bond, Reading};
 use super::names::{Named, TaskNames};
 use super::task::FileTask;
 use crate::tasks::positions::Positions;

@@ -24,8 +24,8 @@ pub(super) struct Preamble {
     /// The variables of `dotenv` and `env`.
     pub(super) env: VariableValues,
     pub(super) dotenv_files: Vec<String>,
-    /// Whether a script ends at its first command that fails.
-    pub(super) stops_on_error: bool,
+    /// Whether a script ends at its first command that fails, if the file says so.
+    pub(super) stops_on_error: Option<bool>,
 }
 
 impl Preamble {
@@ -55,7 +55,7 @@ impl Preamble {
         let mut env = resolver.table(vars::Key::Env).map_err(|error| env.problem(error))?;
         let borrowed = resolver.borrowed;
         loaded.append(&mut env);
-        let stops_on_error = stop_on_error.field.is_none() || stop_on_error.parse(value::switch)?;
+        let stops_on_error = stop_on_error.parse(|value| value::switch(value).map(Some))?;
         Ok(Self { vars, borrowed, env: loaded, dotenv_files, stops_on_error })
     }
 

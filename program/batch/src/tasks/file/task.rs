@@ -10,10 +10,9 @@ use tripod_runner::{RESERVATION_BYTES_MIN, RunnerLimits};
 use tripod_text::units::{parse_duration, parse_size};
 
 use super::command::TaskCommand;
-use super::data_flow::Reading;
 use super::error::{FieldError, Problem};
+use super::link::{Reading, Selection};
 use super::matrix::{Combination, Sources};
-use super::names::Selection;
 use super::preamble::Preamble;
 use super::reference::{ExpandError, split_name};
 use super::syntax::{Field, TaskEntry};
@@ -189,7 +188,7 @@ impl FileTask {
             values: scope.combination.to_vec(),
             columns: columns.cloned().unwrap_or_default(),
             rules: ScriptRules {
-                stops_on_error: context.preamble.stops_on_error,
+                stops_on_error: context.preamble.stops_on_error.unwrap_or(true),
                 needs_variables: columns.is_some(),
             },
             line: *line,
@@ -398,8 +397,8 @@ impl FileTask {
     }
 }
 
-/// The texts of a list, except those that end in nothing because a variable is empty, as an optional
-/// column may be. `separator` comes before the last part of such a text.
+/// The texts of a list, except those that end in nothing because a variable is empty, as an
+/// optional column may be. `separator` comes before the last part of such a text.
 fn present(value: &Value, scope: Scope<'_>, separator: char) -> Result<Vec<String>, FieldError> {
     let is_open = |text: &str| text.is_empty() || text.ends_with(separator);
     let pairs = texts(value)?.into_iter().zip(texts(&scope.fill(value)?)?);

@@ -24,7 +24,8 @@ pub(crate) struct Leftover {
 }
 
 impl RecordStore {
-    /// Undoes the attempts that were under way when a run was killed. Returns messages for the user.
+    /// Undoes the attempts that were under way when a run was killed. Returns messages for the
+    /// user.
     pub(crate) fn recover(&self, producers: &Producers) -> Vec<String> {
         let keys = Shelf::of(self).into_iter().flat_map(|shelf| record::keys_in(&shelf.waiting()));
         let recover = |key: String| {

@@ -1,8 +1,8 @@
 //! The places where files go that must not stay among the outputs of a task.
 //!
 //! They are folders beside the records. A file on another file system goes to a folder `.tripod`
-//! beside its directory of outputs instead, so nothing is ever copied. No file keeps its extension, so that a search
-//! for results does not find it.
+//! beside its directory of outputs instead, so nothing is ever copied. No file keeps its extension,
+//! so that a search for results does not find it.
 
 use std::ffi::OsStr;
 use std::fs;

@@ -131,7 +131,8 @@ impl<'a> Parser<'a> {
         loop {
             match self.rest() {
                 [b'<', b'(', ..] => self.substitution(PartKind::Input)?,
-                // Nothing waits for these commands, so their failure may come after the script's end.
+                // Nothing waits for these commands, so their failure may come after the script's
+                // end.
                 [b'>', b'(', ..] => {
                     self.position += 2;
                     self.commands_in_word(Token::Close)?;

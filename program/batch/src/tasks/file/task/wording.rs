@@ -7,7 +7,7 @@ use super::FileTask;
 use crate::log::change::GATHERED;
 use crate::tasks::file::command::{TaskCommand, export};
 use crate::tasks::file::preamble::Preamble;
-use crate::tasks::freshness::TaskSpec;
+use crate::tasks::freshness::{TaskSpec, Tracking};
 use crate::tasks::positions::Positions;
 use crate::tasks::work::Wording;
 use crate::template::Shell;
@@ -32,15 +32,18 @@ impl FileTask {
         // A script that may have gone on after a failure does not count for one that stops.
         let is_lax = !self.rules.stops_on_error && !self.command.is_list();
         let lax = is_lax.then(|| ("stop_on_error".into(), "false".into()));
+        let earlier_script =
+            self.earlier_options().map(|it| self.script(&self.plain_command, export_name, it));
+        // A task without a record cannot tell how the records of its dependents have it.
+        let is_earlier =
+            self.tracking() == Tracking::Transparent && preamble.stops_on_error == Some(true);
         TaskSpec {
             tracking: self.tracking(),
             shell: shell.name(),
             inherited: inherited.collect(),
-            earlier_script: self
-                .earlier_options()
-                .map(|it| self.script(&self.plain_command, export_name, it)),
             columns: self.passed_columns().chain(gathered).chain(lax).collect(),
-            script,
+            script: earlier_script.clone().filter(|_| is_earlier).unwrap_or(script),
+            earlier_script,
             variables,
             after,
             reads: self.reads.iter().map(|reading| reading.position).collect(),
