@@ -7,8 +7,9 @@ use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::Read;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -26,6 +27,16 @@ const SESSION_VARIABLES: &str = "COLORTERM COLUMNS CUDA_VISIBLE_DEVICES DBUS_ DI
 const SCRIPT_EXTENSIONS: [&str; 12] =
     ["R", "awk", "bash", "jl", "js", "mjs", "php", "pl", "py", "rb", "sh", "ts"];
 const SCRIPT_BYTES_MAX: u64 = 1 << 20;
+
+/// The variables that a command [can use](can_be_used), each after the word that names it. They are
+/// read once, since a large task file has many thousands of commands.
+static USABLE: LazyLock<Vec<(String, (OsString, OsString))>> = LazyLock::new(|| {
+    let usable = |(name, value): (OsString, OsString)| {
+        let text = name.to_str().filter(|name| can_be_used(name))?;
+        Some((function_in(text).unwrap_or(text).to_owned(), (name, value)))
+    };
+    env::vars_os().filter_map(usable).collect()
+});
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct HashedEnvironment {
@@ -77,10 +88,8 @@ fn function_in(variable: &str) -> Option<&str> {
 pub(crate) fn used_variables(command: &OsStr) -> Vec<(OsString, OsString)> {
     let texts = texts_of(command, Path::new(""));
     let words = words_in(&texts);
-    let is_used = |name: &str| {
-        words.contains(function_in(name).unwrap_or(name).as_bytes()) && can_be_used(name)
-    };
-    env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_used)).collect()
+    let used = USABLE.iter().filter(|(word, _)| words.contains(word.as_bytes()));
+    used.map(|(_, variable)| variable.clone()).collect()
 }
 
 /// The first of `names` that is a word of `command`, or of a script or an exported function that
@@ -108,13 +117,12 @@ pub(crate) fn can_be_used(name: &str) -> bool {
 pub(crate) fn texts_of(command: &OsStr, directory: &Path) -> Vec<Vec<u8>> {
     let mut texts = vec![command.as_bytes().to_vec()];
     texts.extend(paths_in(command, directory).iter().filter_map(|path| read_script(path)));
-    let mut functions = Vec::from_iter(env::vars_os().filter_map(|(name, body)| {
-        Some((function_in(name.to_str()?)?.to_owned(), body.into_vec()))
-    }));
+    let mut functions = Vec::from_iter(USABLE.iter().filter(|(word, (name, _))| name != &**word));
     while let Some(called) =
         functions.iter().position(|(name, _)| words_in(&texts).contains(name.as_bytes()))
     {
-        texts.push(functions.swap_remove(called).1);
+        let (_, (_, body)) = functions.swap_remove(called);
+        texts.push(body.as_bytes().to_vec());
     }
     texts
 }
