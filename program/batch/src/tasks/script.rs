@@ -171,6 +171,24 @@ mod tests {
         assert_eq!(output_of("false | cat # last"), None);
     }
 
+    /// The pause gives the check at the end of a substitution the time to stop the script.
+    #[test]
+    fn an_input_without_a_failure_lets_the_script_go_on() {
+        for script in [
+            "cat <(echo y)",
+            "cat <(echo y | sort) <(true) | cat && :",
+            "cat <(false || echo y)",
+            "if cmp <(echo a) <(echo a); then echo y; fi",
+            "while read -r x; do echo $x; done < <(env echo y)",
+            "head -1 <(yes)",
+            "head -1 <(while :; do echo y; done)",
+            "head -1 <(seq -f y%.0f 99999) | cut -c1",
+        ] {
+            let output = output_of(&format!("{script}\nsleep 0.1"));
+            assert_eq!(output.as_deref(), Some("y"), "{script}");
+        }
+    }
+
     #[test]
     fn a_writer_whose_reader_has_left_is_no_failure() {
         for script in [
@@ -178,7 +196,6 @@ mod tests {
             "yes | cat | head -1 && :",
             "x=$(yes | head -1); echo $x",
             "echo \"$(yes | head -1)\"",
-            "head -1 <(yes)",
             "while :; do yes | cat; done | head -1",
             "f() { yes | head -1; }; f",
         ] {
