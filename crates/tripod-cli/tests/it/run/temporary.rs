@@ -55,3 +55,16 @@ fn adopting_looks_past_them_and_deletes_nothing_unknown() {
         rm -r .tripod; mkdir dir; echo mine > dir/notes; touch b; t --adopt; t; cat dir/notes"#;
     check(script, "new\nmine\n");
 }
+
+#[test]
+fn a_result_is_not_adopted_for_a_new_input_with_an_old_time() {
+    let script = r#"
+        task s 'cp raw/$x tmp/$x' 'matrix = { x = { files = "raw/{x}" } }' 'inputs = "raw/${x}"' 'outputs = "tmp/${x}"' 'temporary = true'
+        task all 'cat "$@" > all' 'after = "s"' 'outputs = "all"'
+        copy() { echo $1 > raw/$2; touch -d 2020-01-01 raw/$2; }
+        mkdir raw; copy a a; t
+        copy b b; t --adopt; said 'made from other inputs'; t; echo $(cat all)
+        copy c b; t --adopt; t; echo $(cat all)
+        rm raw/a; t --adopt; t; cat all"#;
+    check(script, "a b\na c\nc\n");
+}

@@ -82,7 +82,7 @@ impl TrackedTask {
         };
         let old = records.read(&key);
         let mut known = match self.scan(Some(old.as_ref().unwrap_or(&TaskRecord::default()))) {
-            Ok(new) if old.is_some_and(|old| new.changes(&old, false).is_empty()) => {
+            Ok(new) if old.as_ref().is_some_and(|old| new.changes(old, false).is_empty()) => {
                 self.publish(new);
                 return Adoption::Needless;
             }
@@ -93,14 +93,17 @@ impl TrackedTask {
         self.scan(Some(&known)).map_or_else(
             |obstacle| Adoption::Refused(obstacle.to_string()),
             |new| {
-                let adoption = self.record_as_done(&new);
-                self.publish(new);
+                let adoption = self.record_as_done(&new, old.as_ref());
+                // A task that has to run may change what its dependents were made from.
+                if !matches!(adoption, Adoption::Refused(_)) {
+                    self.publish(new);
+                }
                 adoption
             },
         )
     }
 
-    fn record_as_done(&self, scan: &TaskScan) -> Adoption {
+    fn record_as_done(&self, scan: &TaskScan, old: Option<&TaskRecord>) -> Adoption {
         let spec = self.spec();
         let changes = scan.changes(&scan.record, false);
         let counts = |it: &&Change| !(spec.is_temporary && it.kind == ChangeKind::OutputMissing);
@@ -115,10 +118,26 @@ impl TrackedTask {
                     "{input} is newer than its outputs; --force adopts them nevertheless"
                 ))
             }
+            None if !self.graph.is_forced && old.is_some_and(|old| is_known_stale(scan, old)) => {
+                let reason = "its outputs were made from other inputs or dependencies";
+                Adoption::Refused(format!("{reason}; --force adopts them nevertheless"))
+            }
             None => match self.graph.records.write(&self.key(), &scan.record) {
                 Ok(()) => Adoption::Adopted,
                 Err(error) => Adoption::Refused(format!("cannot record its files: {error}")),
             },
         }
     }
+}
+
+/// Whether the outputs are still those of the `old` record, while their sources are not. Times
+/// cannot show that: a copied file may be new, and yet have an old time.
+fn is_known_stale(scan: &TaskScan, old: &TaskRecord) -> bool {
+    use ChangeKind::{InputAdded, InputChanged, InputRemoved, OutputChanged};
+    let changes = scan.changes(old, false);
+    let has = |kind| changes.iter().any(|change| change.kind == kind);
+    let after = old.after.as_ref().zip(scan.record.after.as_ref());
+    let has_other_dependencies = after.is_some_and(|(old, new)| old.keys().ne(new.keys()));
+    !has(OutputChanged)
+        && (has_other_dependencies || [InputAdded, InputChanged, InputRemoved].into_iter().any(has))
 }
