@@ -37,7 +37,7 @@ pub(crate) enum PartKind {
     Pipeline,
     /// Such a pipeline in a function that is also called in a question.
     AskedPipeline,
-    /// A loop that writes into a pipeline.
+    /// A loop that writes into a pipeline, or ends a `<(...)`.
     WritingLoop,
     /// The commands in `$(...)` or backquotes.
     Substitution,
@@ -67,6 +67,8 @@ struct Parser<'a> {
     here_documents: Vec<HereDocument>,
     depth: usize,
     is_in_function: bool,
+    /// The loop that has ended last.
+    last_loop: Range<usize>,
     /// The name and the body of each function so far.
     functions: Vec<(&'a [u8], Range<usize>)>,
     /// The words in questions.
@@ -85,6 +87,7 @@ impl Outline {
             here_documents: Vec::new(),
             depth: 0,
             is_in_function: false,
+            last_loop: 0..0,
             functions: Vec::new(),
             asked: HashSet::new(),
             outline: Self::default(),
@@ -162,6 +165,9 @@ impl<'a> Parser<'a> {
             let is_loop = ["for", "while", "until"].iter().any(|word| self.is(word));
             let command_start = self.start;
             self.nested(Self::command)?;
+            if is_loop {
+                self.last_loop = command_start..self.end;
+            }
             if self.token != Token::Pipe {
                 break;
             }

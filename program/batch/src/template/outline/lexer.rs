@@ -208,6 +208,14 @@ impl<'a> Parser<'a> {
     fn substitution(&mut self, kind: PartKind) -> Parsed {
         self.position += 2;
         let span = self.commands_in_word(Token::Close)?;
+        let last_loop = take(&mut self.last_loop);
+        let is_empty = |rest: &[u8]| rest.iter().all(|byte| b" \t\n;".contains(byte));
+        if kind == PartKind::Input
+            && span.contains(&last_loop.start)
+            && self.text.get(last_loop.end..span.end).is_some_and(is_empty)
+        {
+            self.add(PartKind::WritingLoop, last_loop);
+        }
         self.add(kind, span);
         Ok(())
     }
