@@ -235,7 +235,7 @@ class Tool:
     def start(self, command: list[str]) -> subprocess.Popen[bytes]:
         with (self.root / "output.log").open("wb") as log:
             return subprocess.Popen(
-                ["timeout", "--foreground", "120", *command],
+                ["timeout", "--foreground", "--kill-after=10", "120", *command],
                 cwd=self.root,
                 stdin=subprocess.DEVNULL,
                 stdout=log,

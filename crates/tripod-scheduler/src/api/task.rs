@@ -511,8 +511,8 @@ impl<T> Task<T> {
     /// use tripod_scheduler::Task;
     /// use tripod_scheduler::adaptive::TaskProfile;
     ///
-    /// let task = Task::new(async {}).kind("encode").profile(TaskProfile::default().size_bytes(3 <<
-    /// 20));
+    /// let profile = TaskProfile::default().size_bytes(3 << 20);
+    /// let task = Task::new(async {}).kind("encode").profile(profile);
     /// # drop(task);
     /// ```
     pub fn profile(mut self, profile: TaskProfile) -> Self {

@@ -53,7 +53,7 @@ impl<'a> TemporaryOutputs<'a> {
         Self { tasks, makers, waiting: BTreeMap::new() }
     }
 
-    /// Whether the outputs of this task may stay absent for now.
+    /// Whether the outputs of this task may stay absent until one of its users has to run.
     pub(crate) fn may_be_absent(&self, number: u64) -> bool {
         self.makers.get(&number).is_some_and(|maker| matches!(maker.phase, MakerPhase::Open))
     }
