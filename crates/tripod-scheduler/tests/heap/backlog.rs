@@ -140,9 +140,14 @@ async fn lasting_tasks_are_not_charged_with_what_the_thread_that_wakes_them_has_
 #[tokio::test(start_paused = true)]
 async fn a_crowd_stays_light_although_one_of_its_tasks_gets_such_blame() {
     let (scheduler, _memory) = within(100);
+    scheduler.set_concurrency(usize::MAX);
     let session = |_| {
         let (sender, mut messages) = tokio::sync::mpsc::unbounded_channel::<()>();
-        let session = async move { while messages.recv().await.is_some() {} };
+        let session = async move {
+            while messages.recv().await.is_some() {
+                sleep(MS).await;
+            }
+        };
         (sender, scheduler.submit(Task::new(session).kind("session")).unwrap())
     };
     let (senders, tasks): (Vec<_>, Vec<_>) = (0..TASKS).map(session).unzip();
@@ -167,11 +172,12 @@ fn awaiting_a_spawn() -> Task<()> {
 #[tokio::test(start_paused = true)]
 async fn tasks_that_wait_for_trials_behind_a_crowd_take_little_memory() {
     let (scheduler, _memory) = within(100);
+    scheduler.set_concurrency(usize::MAX);
     let before_bytes = tripod_memory::heap::outside_bytes();
     let tasks = Vec::from_iter((0..TASKS).map(|_| scheduler.submit(awaiting_a_spawn()).unwrap()));
     sleep(10 * MS).await;
     let each_bytes = (tripod_memory::heap::outside_bytes() - before_bytes) / TASKS as u64;
-    assert!(each_bytes < 2000, "{each_bytes} bytes");
+    assert!(each_bytes < 1000, "{each_bytes} bytes");
     assert!(soon(join_all(tasks)).await.iter().all(Result::is_ok));
 }
 
