@@ -214,7 +214,7 @@ impl Admission {
     fn review_heap(&self, engine: &impl AdmissionHost) -> u64 {
         let Some(heap) = &self.heap else { return NEVER };
         self.promote_holders(engine);
-        let review = heap.review(|| self.awaits(engine), engine.now_ns());
+        let review = heap.review(|| self.awaits(engine, heap), engine.now_ns());
         if !review.started.is_empty() {
             engine.change_queue(|queue, now, _| {
                 review.started.iter().for_each(|it| queue.got_heap(now, it.task.id));
@@ -228,9 +228,11 @@ impl Admission {
         review.next_ns.unwrap_or(NEVER)
     }
 
-    fn awaits(&self, engine: &impl AdmissionHost) -> Awaits {
+    fn awaits(&self, engine: &impl AdmissionHost, heap: &Heap) -> Awaits {
         let (awaiting, awaited) = engine.read_queue(|queue| queue.awaits());
         // An awaited task may go first, so the gate has to know it.
+        let tasks = awaited.iter().filter_map(|id| engine.task(*id));
+        tasks.for_each(|task| light::move_up(engine, heap, &task));
         recall(engine, &awaited);
         let seniority = |id: TaskId| Some(engine.task(id)?.holdings()?.attempt()?.seniority);
         let callers_of = |id: &TaskId| {
@@ -325,7 +327,8 @@ fn defer<E: AdmissionHost>(
     }
     let size_bytes = task.input_bytes().unwrap_or(0);
     let class = task.light_class(start.priority);
-    let Some(backlog) = class.and_then(|it| heap.find_backlog(it, size_bytes, start.priority))
+    let Some(backlog) =
+        class.and_then(|it| heap.find_backlog(it, size_bytes, start.priority, false))
     else {
         return false;
     };
@@ -342,16 +345,20 @@ fn defer<E: AdmissionHost>(
     is_back
 }
 
-/// Lets those of the tasks start anew that wait in a backlog.
+/// Lets those of the tasks start anew or go on that wait in a backlog.
 fn recall(engine: &impl AdmissionHost, ids: &[TaskId]) {
-    let is_deferred = |id: &&TaskId| {
-        engine.task(**id).is_some_and(|task| {
-            task.light().was_deferred() && task.holdings().and_then(Holdings::attempt).is_none()
-        })
-    };
-    let ids = Vec::from_iter(ids.iter().filter(is_deferred));
-    if !ids.is_empty() {
-        engine.change_queue(|queue, now, _| ids.iter().for_each(|id| queue.got_heap(now, **id)));
+    let mut deferred = Vec::new();
+    for task in ids.iter().filter_map(|id| engine.task(*id)) {
+        let light = task.light();
+        if light.recall() {
+            engine.wake(&task);
+        } else if light.was_deferred() && task.holdings().and_then(Holdings::attempt).is_none() {
+            deferred.push(task.id());
+        }
+    }
+    if !deferred.is_empty() {
+        engine
+            .change_queue(|queue, now, _| deferred.iter().for_each(|id| queue.got_heap(now, *id)));
     }
 }
 

@@ -16,6 +16,7 @@ mod backlog;
 mod calm;
 mod children;
 mod class;
+mod crowd;
 mod explain;
 mod forecast;
 mod growth;
@@ -113,6 +114,8 @@ pub(crate) struct Heap {
     meter: meter::Meter,
     calm: calm::Calm,
     shards: Box<[light::Shard]>,
+    /// The room that the tiny tasks of [crowds](crowd) have taken for their current polls.
+    polls_bytes: AtomicU64,
     /// Whether the global allocator counts the heap.
     pub(crate) is_counted: bool,
     processors: usize,
@@ -152,6 +155,7 @@ impl Heap {
             meter: meter::Meter::new(shards),
             calm: calm::Calm::new(),
             shards: (0..shards).map(|_| light::Shard::default()).collect(),
+            polls_bytes: AtomicU64::new(0),
             is_counted,
             processors,
         })
@@ -249,11 +253,17 @@ impl Heap {
         let is_new = need.is_some_and(|need| attempt.is_new(&state, need));
         let asks = matches!(state.status, GateStatus::Running | GateStatus::Resumed)
             && need.is_some_and(|need| attempt.must_ask(&state, need));
+        let mut room = None;
         if (asks || state.is_paused()) && !is_stopping {
+            let size_bytes = need.and_then(|need| attempt.size_in_crowd(&state, need));
             drop(state);
             // Ask only if the task itself was woken. Its caller may be polling it for the sake of
             // another future, and asking then could make two tasks wake each other for ever.
-            if !asks || !attempt.probe.is_due() || !uncounted(|| self.ask(attempt, None, now_ns)) {
+            if !asks || !attempt.probe.is_due() {
+                return None;
+            }
+            room = size_bytes.and_then(|bytes| self.room_for_poll(&attempt.class, bytes, now_ns));
+            if room.is_none() && !uncounted(|| self.ask(attempt, None, now_ns)) {
                 return None;
             }
             state = attempt.state();
@@ -272,6 +282,7 @@ impl Heap {
             Some(_) => self.poll_metered(attempt, is_new, now_ns, poll),
             None => attempt.poll(poll).0,
         };
+        drop(room);
         let consumed_bytes = consumed_by_thread_bytes() - before_bytes;
         if consumed_bytes > 0 {
             attempt.state().growth.note_consumed(consumed_bytes);
@@ -479,7 +490,7 @@ impl Heap {
         let ((counted, room), mut load) = self.budget.as_ref().zip(self.load(held_bytes))?;
         load.limit_bytes = load.limit_bytes.min(lock(room).limit_bytes(now_ns).unwrap_or(u64::MAX));
         let allocated_bytes = self.allocated_bytes(&load);
-        let advance_bytes = self.advance_bytes();
+        let advance_bytes = self.advance_bytes() + self.polls_bytes.load(Relaxed);
         let promised_bytes = self.total.unallocated_bytes() + advance_bytes;
         load.used_bytes += advance_bytes;
         if self.measures.has_brake.load(Relaxed) {
@@ -631,7 +642,7 @@ impl Heap {
     }
 
     pub(crate) fn paused(&self) -> usize {
-        self.gate().paused()
+        self.paused_in_backlogs() + self.gate().paused()
     }
 
     /// The attempts that the gate tracks: all that block a thread, have a reservation, or have at

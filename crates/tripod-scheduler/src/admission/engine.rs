@@ -45,6 +45,9 @@ pub(crate) trait AdmissionHost {
     /// Wakes a task that was paused because its heap had no room.
     fn resume(&self, attempt: &Attempt);
 
+    /// Wakes a task that is not work in place.
+    fn wake(&self, task: &Self::Task);
+
     /// Schedules a check of the tasks that wait for memory at `due_ns`, through
     /// [`Admission::review_soon`](super::Admission::review_soon).
     fn review_at(&self, due_ns: u64);

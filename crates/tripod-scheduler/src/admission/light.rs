@@ -42,17 +42,67 @@ pub(super) fn poll<E: AdmissionHost, R>(
     engine: &E,
     heap: &Heap,
     task: &E::Task,
-    poll: impl FnOnce() -> Poll<R>,
+    mut poll: impl FnMut() -> Poll<R>,
 ) -> Option<Poll<R>> {
     let outlook = class_of(task, task.priority()).and_then(|(class, bytes)| class.outlook(bytes));
-    let Some((result, is_surprise)) = heap.poll_light(task.light(), outlook, poll) else {
-        promote(engine, heap, task);
-        return None;
+    let Some((result, is_surprise)) = heap.poll_light(task.light(), outlook, &mut poll) else {
+        return poll_beyond_outlook(engine, heap, task, &mut poll);
     };
     if is_surprise {
         note_surprise(engine, heap, task, result.is_pending());
     }
     Some(result)
+}
+
+/// Goes on with a light attempt that the outlook of its class does not cover.
+#[cold]
+fn poll_beyond_outlook<E: AdmissionHost, R>(
+    engine: &E,
+    heap: &Heap,
+    task: &E::Task,
+    poll: &mut dyn FnMut() -> Poll<R>,
+) -> Option<Poll<R>> {
+    let result = poll_in_crowd(engine, heap, task, poll);
+    if result.is_none() {
+        promote(engine, heap, task);
+    }
+    result
+}
+
+/// Polls or pauses a tiny task of a crowd; `None` if the task needs a full attempt.
+fn poll_in_crowd<E: AdmissionHost, R>(
+    engine: &E,
+    heap: &Heap,
+    task: &E::Task,
+    poll: &mut dyn FnMut() -> Poll<R>,
+) -> Option<Poll<R>> {
+    let (light, priority) = (task.light(), task.priority());
+    let (class, size_bytes) = class_of(task, priority)?;
+    if !light.is_tiny() || task.route().is_some() || task.is_stopping() {
+        return None;
+    }
+    if light.is_paused() {
+        return Some(Poll::Pending);
+    }
+    if !class.is_crowd() {
+        return None;
+    }
+    if let Some(_room) = heap.room_for_poll(class, size_bytes, engine.now_ns()) {
+        let (result, has_grown) = light.poll_tiny(poll)?;
+        match has_grown {
+            true => note_surprise(engine, heap, task, result.is_pending()),
+            false => class.note_poll(false),
+        }
+        return Some(result);
+    }
+    // Only an attempt keeps the waker of a caller, and stops a timeout.
+    if task.caller().is_some() || task.has_timeout() {
+        return None;
+    }
+    let backlog = heap.find_backlog(class, size_bytes, priority, true)?;
+    light.pause();
+    uncounted(|| heap.defer(backlog, task.id()));
+    Some(Poll::Pending)
 }
 
 #[cold]
@@ -78,6 +128,13 @@ fn promote<E: AdmissionHost>(engine: &E, heap: &Heap, task: &E::Task) {
             Some(attempt)
         });
     });
+}
+
+/// Lets a task that is paused in a backlog join its line at once.
+pub(super) fn move_up<E: AdmissionHost>(engine: &E, heap: &Heap, task: &E::Task) {
+    if task.light().is_paused() {
+        promote(engine, heap, task);
+    }
 }
 
 impl Admission {

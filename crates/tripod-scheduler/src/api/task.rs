@@ -19,6 +19,7 @@ use crate::engine::cell::NewTask;
 use crate::engine::current;
 use crate::engine::shared::site::Site;
 use crate::engine::shared::{IfFull, SchedulerCore};
+use crate::engine::spans;
 use crate::engine::times::Times;
 use crate::queue::{CancelScope, ColdFields, Executor, Rate, SubmitRefusal, TaskId, nanos};
 use crate::reports::error::SubmitError;
@@ -776,7 +777,7 @@ impl<T> Task<T> {
     /// Validates the options, and resolves the names in them.
     #[inline]
     fn prepare(&mut self, shared: &Arc<SchedulerCore>) -> Result<(), SubmitError> {
-        if tracing::span_enabled!(tracing::Level::INFO, "task") {
+        if spans::are_enabled() {
             let submitter = current::task();
             self.new_task.extra_mut().trace(submitter.as_ref().and_then(|task| task.extra()));
         }

@@ -18,6 +18,12 @@ const DEPTH_MAX: u8 = 32;
 /// module.
 const TARGET: &str = "tripod_scheduler::engine::extra";
 
+/// Whether a subscriber records the spans of tasks.
+#[inline]
+pub(crate) fn are_enabled() -> bool {
+    tracing::span_enabled!(target: TARGET, tracing::Level::INFO, "task")
+}
+
 #[derive(Debug)]
 pub(crate) struct Spans {
     parent: Span,

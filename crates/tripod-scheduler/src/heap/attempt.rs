@@ -144,6 +144,8 @@ pub(super) struct AttemptState {
     polls: u64,
     /// Whether the attempt was let through before the need of its class was known.
     is_unforeseen: bool,
+    /// Whether the attempt has started with a known forecast of native memory.
+    expects_native: bool,
     /// Whether the last poll was seen to be a [handoff](super::handoff).
     has_spawned: bool,
     /// Whether it was seen or is expected to be one.
@@ -335,6 +337,18 @@ impl Attempt {
             && self.class.total.bytes() <= self.limits.budget_bytes / LITTLE_PARTS
     }
 
+    /// The size of the attempt's input, if it is a tiny task of a [crowd](super::crowd) in which
+    /// another has been seen to take the `need`.
+    pub(super) fn size_in_crowd(&self, state: &AttemptState, need: HeapNeed) -> Option<u64> {
+        let is_tiny = self.task.sort == Sort::Async
+            && self.task.batch.is_none()
+            && state.status == GateStatus::Running
+            && state.has_awaited
+            && self.hold(state).is_none();
+        let is_seen = need.bytes() + need.native_bytes > 0;
+        (is_tiny && is_seen && self.class.is_crowd()).then(|| self.size_bytes(state))
+    }
+
     /// Whether the attempt has to ask the gate before its next poll.
     pub(super) fn must_ask(&self, state: &AttemptState, need: HeapNeed) -> bool {
         if state.exchange.whole_bytes.is_some() || self.task.sort == Sort::Blocking {
@@ -380,6 +394,7 @@ impl Attempt {
         }
         state.reserved.outside_bytes = state.reserved.outside_bytes.max(claim.need.outside_bytes);
         (state.reserved.native_bytes, state.has_outgrown_native) = (claim.need.native_bytes, false);
+        state.expects_native |= is_start && claim.need.is_known && claim.need.native_bytes > 0;
         self.reserve(state, claim.need.own_bytes.max(state.kept_bytes));
         if (is_start && !self.is_unnamed()) || (claim.is_request && !state.exchange.is_sending) {
             state.kept_bytes = state.reserved.own_bytes;
@@ -497,7 +512,10 @@ impl Attempt {
         if has_grown && state.growth.is_headway {
             state.moved_ns = now_ns;
         }
-        if usage.stage_peak_bytes >= state.taught_bytes + STEP_BYTES {
+        let has_new_peak = usage.stage_peak_bytes >= state.taught_bytes + STEP_BYTES;
+        let poll_bytes = if has_new_peak { usage.stage_peak_bytes } else { in_steps(usage.bytes) };
+        self.teach_poll(state, poll_bytes + state.native_bytes);
+        if has_new_peak {
             state.taught_bytes = usage.stage_peak_bytes;
             self.teach(state, None);
             self.teach_leap(state, usage.stage_peak_bytes);
@@ -540,9 +558,9 @@ impl Attempt {
             state.kept_bytes = state.kept_bytes.min(self.need(state).own_bytes);
         }
         self.reserve(state, state.kept_bytes);
-        // So is the native forecast of a new class, until the task begins to grow.
+        // So is a native forecast that was not known at the start, until the task begins to grow.
         let is_guess =
-            self.task.sort == Sort::Async && state.is_unforeseen && state.native_peak_bytes == 0;
+            self.task.sort == Sort::Async && !state.expects_native && state.native_peak_bytes == 0;
         if (self.is_unnamed() || is_guess) && !state.awaits_work {
             state.reserved.native_bytes = 0;
         }

@@ -11,18 +11,20 @@
 //!
 //! The atomics here synchronise no other memory, so all accesses are Relaxed.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use tripod_memory::heap::uncounted;
 
-use super::Heap;
 use super::forecast::HeapNeed;
+use super::rule::Gate;
+use super::{Attempt, Heap};
 
 /// Reviews are at least this far apart.
-const REVIEW_NS: u64 = 1_000_000;
+pub(super) const REVIEW_NS: u64 = 1_000_000;
 /// The mark while the heap is not calm.
-const NO_MARK: i64 = i64::MIN;
+pub(super) const NO_MARK: i64 = i64::MIN;
 
 #[derive(Debug)]
 #[repr(align(128))]
@@ -34,6 +36,23 @@ pub(super) struct Calm {
     /// The limit of the budget for which the marks were set.
     limit_bytes: AtomicU64,
     due_ns: AtomicU64,
+}
+
+/// How full the budget and the container were at one level of the heap.
+pub(super) struct Fill {
+    pub(super) level_bytes: i64,
+    pub(super) limit_bytes: u64,
+    in_budget_bytes: u64,
+    in_container_bytes: u64,
+}
+
+impl Fill {
+    /// The level at which the budget or the container would hold that much.
+    pub(super) fn mark_bytes(&self, of_budget: u64, of_container: u64) -> i64 {
+        let in_container = of_container.checked_sub(self.in_container_bytes);
+        let room_bytes = of_budget.checked_sub(self.in_budget_bytes).min(in_container);
+        room_bytes.map_or(NO_MARK, |bytes| self.level_bytes.saturating_add_unsigned(bytes))
+    }
 }
 
 impl Calm {
@@ -98,30 +117,43 @@ impl Heap {
 
     /// Sets the marks anew, if that is due.
     pub(crate) fn review_calm(&self, now_ns: u64) {
-        let is_due = self.is_limited() && now_ns >= self.calm.due_ns.load(Relaxed);
-        let Some((load, _)) = self.budget.as_ref().filter(|_| is_due) else { return };
+        if !self.is_limited() || now_ns < self.calm.due_ns.load(Relaxed) {
+            return;
+        }
         self.calm.due_ns.store(now_ns + REVIEW_NS, Relaxed);
-        // The level is read first, so that memory which is taken during the review counts twice,
-        // and is not missed.
-        let level_bytes = load.rough_level_bytes();
+        self.with_fill(now_ns, |fill, gate| {
+            let (limit_bytes, native_bytes) = (fill.limit_bytes, self.native_room_bytes());
+            self.calm.limit_bytes.store(limit_bytes, Relaxed);
+            let tiny_mark_bytes = fill.mark_bytes(limit_bytes, native_bytes / 4 * 3);
+            self.calm.tiny_mark_bytes.store(tiny_mark_bytes, Relaxed);
+            match gate.has_waiters() {
+                true => self.calm.end(),
+                false => self.calm.set_mark(fill.mark_bytes(limit_bytes / 2, native_bytes / 2)),
+            }
+        });
+    }
+
+    /// Measures the fill, and calls `then` under the lock of the gate; `None` without a budget.
+    pub(super) fn with_fill<R>(
+        &self,
+        now_ns: u64,
+        then: impl FnOnce(Fill, &Gate<Arc<Attempt>>) -> R,
+    ) -> Option<R> {
+        // The level is read first, so that memory which is taken meanwhile counts twice, and is not
+        // missed.
+        let level_bytes = self.budget.as_ref()?.0.rough_level_bytes();
         let resident_bytes = self.resident_bytes(now_ns);
         let gate = self.gate();
-        let Some(load) = self.load(gate.held_bytes()) else { return };
+        let load = self.load(gate.held_bytes())?;
         let (outside_bytes, native_bytes) = gate.reserved_beside_tasks();
-        let used_bytes =
-            load.used_bytes + load.outside_bytes.saturating_sub(load.spare_bytes) + outside_bytes;
+        let foreign_bytes = load.outside_bytes.saturating_sub(load.spare_bytes);
         let coming_bytes = self.total.unallocated_bytes() + outside_bytes + native_bytes;
-        let mark_bytes = |of_budget: u64, of_container: u64| {
-            let in_container = of_container.checked_sub(resident_bytes + coming_bytes);
-            let room_bytes = of_budget.checked_sub(used_bytes).min(in_container);
-            room_bytes.map_or(NO_MARK, |bytes| level_bytes.saturating_add_unsigned(bytes))
+        let fill = Fill {
+            level_bytes,
+            limit_bytes: load.limit_bytes,
+            in_budget_bytes: load.used_bytes + foreign_bytes + outside_bytes,
+            in_container_bytes: resident_bytes + coming_bytes,
         };
-        let (limit_bytes, native_bytes) = (load.limit_bytes, self.native_room_bytes());
-        self.calm.limit_bytes.store(limit_bytes, Relaxed);
-        self.calm.tiny_mark_bytes.store(mark_bytes(limit_bytes, native_bytes / 4 * 3), Relaxed);
-        match gate.has_waiters() {
-            true => self.calm.end(),
-            false => self.calm.set_mark(mark_bytes(limit_bytes / 2, native_bytes / 2)),
-        }
+        Some(then(fill, &gate))
     }
 }

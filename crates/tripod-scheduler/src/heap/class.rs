@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tripod_memory::heap::{HeapTotal, STEP_BYTES};
 use tripod_model::Priority;
 
+use super::crowd::CrowdMark;
 use super::forecast::{Forecast, NativeForecast, RunTime, TaskProgress};
 use super::lock;
 use super::witnesses::{Refuted, Witnesses};
@@ -22,8 +23,8 @@ const ROUTES_MAX: usize = 1000;
 pub(super) const BODY_BYTES_MIN: u64 = 1024;
 
 /// Full attempts take several times the memory of small tasks. So once this many tasks of an
-/// unknown class have only waited, further ones are light. Behind this many that wait for room,
-/// further ones stay in a [backlog](super::backlog).
+/// unknown class have only waited, further ones are light, and [stay so](super::crowd). Behind this
+/// many that wait for room, further ones are in a [backlog](super::backlog).
 pub(super) const CROWD: u64 = 256;
 
 /// Only tasks whose input is smaller than 2 to this power can be light.
@@ -90,6 +91,9 @@ pub(crate) struct Class {
     pub(super) members: AtomicU64,
     /// How many of them have started.
     pub(super) started: AtomicU64,
+    /// The polls since one has last come near the forecast, up to a [`CROWD`].
+    quiet_polls: AtomicU64,
+    pub(super) crowd_mark: Mutex<CrowdMark>,
     forecasts: Mutex<Forecasts>,
     routes: Mutex<Routes>,
     #[cfg(feature = "tower")]
@@ -164,6 +168,8 @@ impl Class {
             is_half_full: Arc::clone(is_half_full),
             members: AtomicU64::new(0),
             started: AtomicU64::new(0),
+            quiet_polls: AtomicU64::new(0),
+            crowd_mark: Mutex::default(),
             forecasts: Mutex::default(),
             routes: Mutex::default(),
             #[cfg(feature = "tower")]
@@ -171,8 +177,19 @@ impl Class {
         })
     }
 
-    pub(super) fn is_crowd(&self) -> bool {
+    pub(crate) fn is_crowd(&self) -> bool {
         self.members.load(Relaxed) >= CROWD
+    }
+
+    pub(crate) fn note_poll(&self, is_near_forecast: bool) {
+        let next = |polls: u64| if is_near_forecast { 0 } else { CROWD.min(polls + 1) };
+        let change = |polls| Some(next(polls)).filter(|new| *new != polls);
+        _ = self.quiet_polls.try_update(Relaxed, Relaxed, change);
+    }
+
+    /// Whether the forecast is the need of a rare poll.
+    pub(super) fn rarely_grows(&self) -> bool {
+        self.quiet_polls.load(Relaxed) >= CROWD
     }
 
     /// What identifies the class for the gate.

@@ -8,7 +8,8 @@
 //!
 //! A light attempt is *promoted* to a full [`Attempt`] as soon as it surprises: it outgrows the
 //! outlook, or awaits for the first time. So it is when the calm is gone, unless it has begun
-//! without an advance: a full attempt would take more memory than it does. Only full attempts teach
+//! without an advance: a full attempt would take more memory than it does. It is also promoted when
+//! the outlook of its class rises, except in a [crowd](super::crowd). Only full attempts teach
 //! their class, so one attempt in each [`SAMPLE_NS`] is full from the start.
 
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
@@ -38,6 +39,8 @@ const IS_WHOLE: u32 = 1 << 4;
 const HAS_BEGUN: u32 = 1 << 5;
 /// The task has waited in a [backlog](super::backlog). This bit does not need `ON`.
 const WAS_DEFERRED: u32 = 1 << 6;
+/// The task is paused in a backlog.
+const IS_PAUSED: u32 = 1 << 7;
 const SHARD_SHIFT: u32 = 8;
 const STEPS_SHIFT: u32 = 16;
 
@@ -62,6 +65,14 @@ pub(super) struct Shard {
     /// under this lock.
     holders: Mutex<Vec<TaskId>>,
     advance_bytes: AtomicU64,
+}
+
+/// Runs a poll, and also returns the peak of the account during it.
+#[inline(always)]
+fn count<R>(account: &HeapAccount, poll: impl FnOnce() -> R) -> (R, u64) {
+    note_async_thread();
+    super::probe::note_polling_thread();
+    account.count_with_peak(poll)
 }
 
 impl LightState {
@@ -98,6 +109,31 @@ impl Light {
 
     pub(crate) fn note_deferred(&self) {
         self.set(WAS_DEFERRED, true);
+    }
+
+    /// Whether the attempt is light, has begun, and has no advance.
+    pub(crate) fn is_tiny(&self) -> bool {
+        self.state().is_some_and(|state| state.has(HAS_BEGUN) && state.advance_bytes() == 0)
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.state().is_some_and(|state| state.has(IS_PAUSED))
+    }
+
+    pub(crate) fn pause(&self) {
+        self.set(IS_PAUSED, true);
+    }
+
+    /// Ends a pause; false if there is none.
+    pub(crate) fn recall(&self) -> bool {
+        self.state.fetch_and(!IS_PAUSED, AcqRel) & IS_PAUSED != 0
+    }
+
+    /// Polls a future as a part of a [tiny](Self::is_tiny) attempt. Also returns whether the
+    /// attempt has grown beyond that.
+    pub(crate) fn poll_tiny<R>(&self, poll: impl FnOnce() -> Poll<R>) -> Option<(Poll<R>, bool)> {
+        let (result, peak_bytes) = count(self.account.get()?, poll);
+        Some((result, peak_bytes >= STEP_BYTES))
     }
 
     /// The heap of the attempt that is or was light.
@@ -244,9 +280,7 @@ impl Heap {
         if !state.has(HAS_BEGUN) && light.state.fetch_or(HAS_BEGUN, Acquire) & ON == 0 {
             return None;
         }
-        note_async_thread();
-        super::probe::note_polling_thread();
-        let (result, peak_bytes) = account.count_with_peak(poll);
+        let (result, peak_bytes) = count(account, poll);
         let after = LightState(light.state.load(Relaxed));
         let awaits = result.is_pending() && !after.has(WAITS_FOR_SENDER | IS_SENDING);
         let is_surprise =

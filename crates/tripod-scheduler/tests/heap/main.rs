@@ -12,6 +12,7 @@ mod container;
 
 mod backlog;
 mod batches;
+mod crowds;
 #[cfg(feature = "tower")]
 mod default_service;
 mod exemptions;

@@ -93,6 +93,12 @@ impl AdmissionHost for SchedulerCore {
         }
     }
 
+    fn wake(&self, task: &TaskRef) {
+        if let Some(token) = task.wake() {
+            self.wake(token);
+        }
+    }
+
     fn review_at(&self, due_ns: u64) {
         self.change_without_recall(|state, _| state.review_ns = due_ns);
     }

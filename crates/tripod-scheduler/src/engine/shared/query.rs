@@ -160,7 +160,8 @@ impl SchedulerCore {
         let standing = state.queue.position(id);
         drop(state);
         let waits_to_start = status == TaskStatus::WaitingFor(WaitReason::Memory);
-        let is_paused = heap.and_then(|heap| heap.attempt()).is_some_and(|it| it.is_paused());
+        let is_paused = heap.and_then(|heap| heap.attempt()).is_some_and(|it| it.is_paused())
+            || task.as_ref().is_some_and(|task| task.light().is_paused());
         let standstill = self.admission.standstill_for(id, waits_to_start).or_else(|| {
             self.admission.heap.as_ref().filter(|_| waits_to_start || is_paused)?.standstill(now)
         });

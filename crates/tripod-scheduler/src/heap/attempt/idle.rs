@@ -34,6 +34,11 @@ impl Attempt {
         2 * bytes >= reading.work.bytes().max(reading.native_bytes)
     }
 
+    /// Tells the class whether a poll with `bytes` has come near the forecast.
+    pub(super) fn teach_poll(&self, state: &AttemptState, bytes: u64) {
+        self.class.note_poll(bytes > 0 && self.is_near_forecast(state, bytes));
+    }
+
     /// Tells the class how long its tasks take to reach their peak, if `bytes` is such a peak.
     pub(super) fn teach_peak_age(&self, state: &AttemptState, bytes: u64, now_ns: u64) {
         let is_peak = self.is_near_forecast(state, bytes);

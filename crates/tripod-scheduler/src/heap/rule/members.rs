@@ -235,6 +235,10 @@ impl<T: GatedTask> Gate<T> {
         self.own_bytes
     }
 
+    pub(crate) fn held_by_class_bytes(&self, class: usize) -> u64 {
+        self.classes.get(&class).map_or(0, |class| class.held_bytes)
+    }
+
     pub(crate) fn has_waiters(&self) -> bool {
         !self.waiters.is_empty()
     }
