@@ -6,7 +6,7 @@
 //! `tripod map` has none of these, and passes at once.
 
 pub use foresight::{Prospect, adopt, prospects};
-pub use freshness::RecordStore;
+pub use freshness::{IdleRun, IdleWatch, RecordStore, Request};
 pub use graph::{Decision, PortConflict, TaskGraph};
 pub use job::Job;
 pub use step::EffectOnDependents;

@@ -6,6 +6,7 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 use std::{env, io};
 
 use clap::Args;
@@ -20,9 +21,10 @@ use super::unread_input::{UnreadInput, is_stdin};
 use tripod_batch::input::ArgumentSource;
 use tripod_batch::log::journal::Resume;
 use tripod_batch::log::location::LogLocation;
+use tripod_batch::output::{Skip, Summary};
 use tripod_batch::overwrite::{BatchFiles, WrittenFiles};
 use tripod_batch::tasks::file::{RunChoices, TaskFile, TaskList};
-use tripod_batch::tasks::{self, BatchWork, NamedTask, RecordStore};
+use tripod_batch::tasks::{self, BatchWork, IdleRun, IdleWatch, NamedTask, RecordStore};
 use tripod_batch::template::Syntax;
 
 /// Further tasks that `--adopt` leaves out are only counted.
@@ -91,6 +93,7 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
     // None of these options is added to the identity of the run. The effect of `vars` shows in the
     // scripts and variables of the tasks, and the other options only choose tasks.
     let RunArgs { words, only, force, adopt, prune, vars, batch } = args;
+    let began = Instant::now();
     let mut launch = Launch::new(batch, None)?.uncrowded_by_default();
     let (file, names) = TaskFile::find(&words).map_err(Failure::usage)?;
     let names: Vec<String> =
@@ -101,10 +104,21 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
     }
     let defaults = launch.command_options()?;
     let records = RecordStore::of(&file.path, launch.args.logs.unwrap_or(LogLocation::Here));
+    let is_listing = words.is_empty() && names.is_empty();
+    let is_plain = !(is_listing || force || adopt || prune) && only_prints_counts(&launch.args);
+    let options = || format!("{:?}", (&file.path, &names, &vars, &launch.args));
+    let request = is_plain.then(|| file.request(&options()));
+    if let Some(run) = request.as_ref().and_then(|request| records.idle_run(request)) {
+        report_idle_run(&run, &launch, began.elapsed());
+        return Ok(ExitCode::SUCCESS);
+    }
+    if !(is_listing || launch.args.dry_run) {
+        records.forget_idle_run();
+    }
     let mut tasks = TaskList::parse(&file, &vars, defaults, launch.limits, &launch.ledger, records)
         .map_err(Failure::usage)?;
     let protected = check_outputs(&launch.args, &file, &tasks)?;
-    if words.is_empty() && names.is_empty() {
+    if is_listing {
         print_or("cannot list the tasks", |out| write_list(out, &tasks.descriptions()))
             .map_err(Failure::usage)?;
         return Ok(ExitCode::SUCCESS);
@@ -114,6 +128,7 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
     review_files(&mut tasks, &launch.args, adopt, prune)?;
     let is_resumed = launch.args.resume() != Resume::No;
     let choices = RunChoices { names: &names, shell: &shell, is_forced: force, is_resumed };
+    let sources = request.as_ref().and_then(|_| tasks.watched());
     let tasks = tasks.into_tasks(choices).map_err(Failure::usage)?;
     if adopt {
         return Ok(adopt_outputs(&tasks));
@@ -131,8 +146,32 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
     let _input = (!is_stdin(&file.path)).then(|| UnreadInput::watch("let the task read a file"));
     let source =
         ArgumentSource::given(tasks.iter().map(|task| OsString::from(&task.name)).collect());
+    let watch =
+        request.zip(sources).and_then(|(it, sources)| IdleWatch::begin(&tasks, it, sources));
     let work = BatchWork::Tasks { tasks, shell };
-    launch.run(&work, source, &["tripod".into(), "run".into(), file.path.into()])
+    let ended = launch.run(&work, source, &["tripod".into(), "run".into(), file.path.into()]);
+    if let (Some(watch), BatchWork::Tasks { tasks, .. }) = (watch, &work) {
+        watch.end(tasks);
+    }
+    ended
+}
+
+/// Whether a run with nothing to do would leave no trace that the user has asked for.
+fn only_prints_counts(args: &BatchArgs) -> bool {
+    !(args.dry_run || args.output.json || args.output.has_files())
+        && args.log.is_none()
+        && args.resume() == Resume::No
+}
+
+/// Prints what the checks of all tasks would.
+fn report_idle_run(run: &IdleRun, launch: &Launch, elapsed: Duration) {
+    if launch.args.quiet {
+        return;
+    }
+    for name in &run.first_names {
+        say(format_args!("{} is {}", one_line(name), Skip::UpToDate.in_words()));
+    }
+    say(Summary::of_skips(run.tasks, elapsed, launch.limits.budget_bytes));
 }
 
 /// Deals with the files that earlier runs have left behind.

@@ -17,6 +17,7 @@ mod declared;
 mod endings;
 mod fingerprints;
 mod gathering;
+mod idle;
 mod matrix_sources;
 mod names;
 mod pipelines;

@@ -54,6 +54,12 @@ pub struct Summary {
 }
 
 impl Summary {
+    /// The summary of a run in which all `tasks` were skipped.
+    pub fn of_skips(tasks: usize, elapsed: Duration, memory_budget_bytes: u64) -> Self {
+        let wall_ms = elapsed.as_millis().try_into().unwrap_or(u64::MAX);
+        Self { skipped: tasks as u64, wall_ms, memory_budget_bytes, ..Self::default() }
+    }
+
     /// Counts a command that has ended.
     pub fn count(&mut self, is_success: bool) {
         self.commands += 1;

@@ -128,6 +128,15 @@ impl TaskList {
         &self.preamble.dotenv_files
     }
 
+    /// The paths besides the task file that decide which tasks there are, and how they are worded;
+    /// `None` if they are not all known.
+    pub fn watched(&self) -> Option<Vec<PathBuf>> {
+        let is_complete = self.tasks.iter().all(|task| task.unset.is_empty());
+        let mut paths = self.sources.watched().ok().filter(|_| is_complete)?;
+        paths.extend(self.preamble.dotenv_files.iter().map(PathBuf::from));
+        Some(paths)
+    }
+
     /// Searches for the files that the tasks have as `inputs`.
     pub fn input_files(&self) -> impl Iterator<Item = PathBuf> {
         self.tasks.iter().flat_map(FileTask::input_files)

@@ -28,6 +28,7 @@ use digest::FileStates;
 pub(crate) use digest::of_bytes as hash_of;
 use file_set::Unreadable;
 pub(crate) use file_set::{FileSet, PatternError};
+pub use idle_run::{IdleRun, IdleWatch, Request};
 pub(crate) use leftovers::Leftover;
 pub(crate) use place::{Narrowness, Overlap, Place, PlaceIndex};
 pub(crate) use preview::{Adoption, ComingTasks, Preview};
@@ -41,6 +42,7 @@ mod claim;
 mod clearing;
 mod digest;
 mod file_set;
+mod idle_run;
 mod leftovers;
 mod place;
 mod preview;
@@ -131,6 +133,8 @@ struct TrackedNode {
     /// Whether this task has failed although its `state` was set before its start, as that of a
     /// service is, or of a task that makes its temporary outputs again.
     has_failed: AtomicBool,
+    /// Whether the last check has found that the task need not run.
+    is_up_to_date: AtomicBool,
 }
 
 /// The state of a task that is part of the fingerprints of its dependents.
@@ -193,6 +197,7 @@ impl TrackedTask {
                 opaque,
                 state: OnceLock::new(),
                 has_failed: AtomicBool::new(false),
+                is_up_to_date: AtomicBool::new(false),
             });
         }
         for position in (0..nodes.len()).rev() {
@@ -238,9 +243,12 @@ impl TrackedTask {
                     self.warn(records.write(&key, &new.record));
                 }
                 self.publish(new);
+                self.node().is_up_to_date.store(true, Ordering::Release);
                 if is_absent { Freshness::Absent } else { Freshness::UpToDate }
             }
             (_, new) => {
+                self.node().is_up_to_date.store(false, Ordering::Release);
+                records.forget_idle_run();
                 let obstacle = new.as_ref().err().cloned();
                 let claim = Arc::new(Claim::new(self.clone(), new.ok(), lock));
                 Freshness::Outdated { changes, claim, obstacle }
@@ -287,6 +295,10 @@ impl TrackedTask {
     pub(crate) fn opaque_dependency(&self) -> Option<&str> {
         let position = self.dependencies().find_map(|need| need.opaque)?;
         Some(&self.graph.nodes[position].spec.name)
+    }
+
+    fn was_up_to_date(&self) -> bool {
+        self.node().is_up_to_date.load(Ordering::Acquire)
     }
 
     /// Notes that this task has failed. From now on, no task that depends on it is recorded.

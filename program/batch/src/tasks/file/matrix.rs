@@ -4,6 +4,7 @@
 //! Variables with the same source take their values from the same row or file.
 
 use std::collections::{BTreeMap, HashSet};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -74,6 +75,21 @@ impl Sources {
             Source::Sheet(path) => Some(path),
             Source::Files(_) => None,
         })
+    }
+
+    /// All paths whose state decides the values.
+    pub(super) fn watched(&self) -> io::Result<Vec<PathBuf>> {
+        let mut paths = Vec::new();
+        for (source, names) in self.found.keys() {
+            match source {
+                Source::Sheet(path) => paths.push(path.into()),
+                Source::Files(patterns) => {
+                    let set = files::file_set(patterns, names).map_err(io::Error::other)?;
+                    paths.extend(set.watched(Path::new(""))?);
+                }
+            }
+        }
+        Ok(paths)
     }
 
     /// Reads the sources again. Returns a warning if one of them now has values that the run did

@@ -12,6 +12,7 @@ use tripod_text::text_file;
 
 use super::error::TaskFileError;
 use super::syntax::{self, TaskFileContents};
+use crate::tasks::freshness::{Request, hash_of};
 
 const DEFAULT: &str = "tasks.toml";
 /// A larger task file is an error. This size leaves room for a million tasks.
@@ -50,6 +51,11 @@ impl TaskFile {
             None if !is_like_a_file(path) => Err(TaskFileError::NoFileFor(path.into())),
             _ => Ok((named?, rest)),
         }
+    }
+
+    /// The request for a run of this file. `options` must tell all else of the command line.
+    pub fn request(&self, options: &str) -> Request {
+        Request::new(&self.contents.sha256, options)
     }
 
     /// The path for messages.
@@ -91,5 +97,6 @@ fn read(path: &Path) -> Result<TaskFileContents, TaskFileError> {
         text_file::read(path, FILE_BYTES_MAX)
     };
     let text = text.map_err(|error| TaskFileError::Read { file: path.into(), error })?;
-    syntax::read(&text).map_err(|problem| TaskFileError::invalid(path, vec![problem]))
+    let contents = syntax::read(&text).map_err(|it| TaskFileError::invalid(path, vec![it]))?;
+    Ok(TaskFileContents { sha256: hash_of(text.as_bytes()), ..contents })
 }

@@ -20,6 +20,8 @@ pub(super) struct TaskFileContents {
     /// The keys for the whole file.
     pub(super) preamble: Vec<Field>,
     pub(super) entries: Vec<TaskEntry>,
+    /// A hash of the whole text.
+    pub(super) sha256: String,
 }
 
 /// A task as written in the file.
@@ -116,7 +118,7 @@ fn read_toml(text: &str, lines: &Lines) -> Result<TaskFileContents, Problem> {
         let text = format!("this is not valid TOML: {}{}", error.message(), lookalike(text, line));
         Problem { line, text }
     })?;
-    let TaskFileContents { mut preamble, mut entries } = TaskFileContents::default();
+    let TaskFileContents { mut preamble, mut entries, .. } = TaskFileContents::default();
     for (key, value) in table.get_ref() {
         let tasks = match value.get_ref() {
             DeValue::Table(tasks) if key.get_ref() == "task" => tasks,
@@ -140,7 +142,7 @@ fn read_toml(text: &str, lines: &Lines) -> Result<TaskFileContents, Problem> {
     }
     // The parser has sorted the tasks by name.
     entries.sort_by_key(|entry| entry.line);
-    Ok(TaskFileContents { preamble, entries })
+    Ok(TaskFileContents { preamble, entries, ..TaskFileContents::default() })
 }
 
 type TomlEntry<'a> = (&'a Spanned<DeString<'a>>, &'a Spanned<DeValue<'a>>);

@@ -183,7 +183,7 @@ fn of_contents(path: &Path) -> io::Result<String> {
 
 /// The stamp of a file; `None` if the file has just changed. The stamp includes the change time of
 /// the inode, which no program can set back.
-fn stamp(now: SystemTime, file: &Metadata) -> Option<String> {
+pub(super) fn stamp(now: SystemTime, file: &Metadata) -> Option<String> {
     let changed = Duration::new(file.ctime().try_into().ok()?, file.ctime_nsec().try_into().ok()?);
     let is_settled = UNIX_EPOCH + changed + SETTLED_AFTER < now;
     is_settled

@@ -105,6 +105,17 @@ impl FileSet {
         self.search(directory, true)
     }
 
+    /// All paths whose state decides what [`find`](Self::find) finds, even if they do not exist.
+    pub(crate) fn watched(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        let mut paths = Vec::new();
+        for pattern in &self.0 {
+            let mut search = Search { visited: Some(Vec::new()), ..Search::default() };
+            pattern.paths.iter().try_for_each(|parts| search.start(directory, parts))?;
+            paths.extend(search.visited.into_iter().flatten().chain(search.matches.into_keys()));
+        }
+        Ok(paths)
+    }
+
     /// The paths to give to a program, in the order of the patterns. A directory that a pattern
     /// names stays one path.
     pub(super) fn arguments(&self, directory: &Path) -> Result<Vec<PathBuf>, Unreadable> {
@@ -297,6 +308,8 @@ struct Search {
     /// The directories that a link has led to, each with the number of parts left in the pattern.
     /// Each is entered once, because a tree of linked packages has countless paths.
     linked: HashSet<(DirectoryId, usize)>,
+    /// The paths that were looked at, if they are wanted.
+    visited: Option<Vec<PathBuf>>,
 }
 
 /// The device and inode numbers of a directory.
@@ -312,6 +325,9 @@ impl Search {
     }
 
     fn follow(&mut self, path: &Path, parts: &[PatternPart]) -> Result<(), Unreadable> {
+        if parts.first().and_then(PatternPart::name).is_none() {
+            self.visit(path);
+        }
         match parts {
             [] if self.wants_entries && path.is_symlink() => {
                 self.has_match = true;
@@ -390,6 +406,7 @@ impl Search {
         if !(kind.is_dir() || (kind.is_symlink() && !self.wants_entries)) {
             return Ok(None);
         }
+        self.visit(path);
         Ok(if_present(path, fs::metadata)?.filter(|found| {
             let id = (found.dev(), found.ino());
             found.is_dir()
@@ -398,13 +415,19 @@ impl Search {
         }))
     }
 
+    fn visit(&mut self, path: &Path) {
+        if let Some(visited) = &mut self.visited {
+            visited.push(path.to_owned());
+        }
+    }
+
     fn insert(&mut self, path: PathBuf, is_directory: bool) {
         self.matches.insert(path, Match { is_directory, precision: self.precision });
     }
 }
 
 /// The entries of a directory, sorted by name; none if it does not exist.
-fn entries(directory: &Path) -> Result<Vec<(OsString, FileType)>, Unreadable> {
+pub(super) fn entries(directory: &Path) -> Result<Vec<(OsString, FileType)>, Unreadable> {
     let read = |directory| {
         let entry = |entry: fs::DirEntry| Ok((entry.file_name(), entry.file_type()?));
         fs::read_dir(directory)?.map(|found| entry(found?)).collect::<io::Result<Vec<_>>>()
@@ -415,7 +438,7 @@ fn entries(directory: &Path) -> Result<Vec<(OsString, FileType)>, Unreadable> {
     Ok(entries)
 }
 
-fn if_present<'a, T>(
+pub(super) fn if_present<'a, T>(
     path: &'a Path,
     read: impl FnOnce(&'a Path) -> io::Result<T>,
 ) -> Result<Option<T>, Unreadable> {

@@ -10,7 +10,7 @@ use regex::Regex;
 
 use super::Combination;
 use crate::tasks::file::error::SourceError;
-use crate::tasks::freshness::FileSet;
+use crate::tasks::freshness::{FileSet, PatternError};
 
 /// A combination for each distinct set of values that the files have for these `names`, in
 /// alphabetical order.
@@ -19,11 +19,7 @@ pub(super) fn combinations(
     names: &[String],
 ) -> Result<Vec<Combination>, SourceError> {
     let problem = |text: String| SourceError::Files { patterns: patterns.join(", "), text };
-    let with_stars = |pattern: &String| {
-        names.iter().fold(pattern.clone(), |text, name| text.replace(&format!("{{{name}}}"), "?*"))
-    };
-    let set = FileSet::parse(patterns.iter().map(with_stars).collect());
-    let set = set.map_err(|error| problem(error.to_string()))?;
+    let set = file_set(patterns, names).map_err(|error| problem(error.to_string()))?;
     let paths = set.try_files(Path::new("")).map_err(|error| problem(error.to_string()))?;
     let including = patterns.iter().filter(|pattern| !pattern.starts_with('!'));
     let matchers = including.map(|pattern| Matcher::of(pattern, names));
@@ -44,6 +40,14 @@ pub(super) fn combinations(
     }
     let named = |values| Combination::of(names.iter().cloned().zip(values).collect());
     Ok(found.into_iter().map(named).collect())
+}
+
+/// The files that the patterns match with any values for these `names`.
+pub(super) fn file_set(patterns: &[String], names: &[String]) -> Result<FileSet, PatternError> {
+    let with_stars = |pattern: &String| {
+        names.iter().fold(pattern.clone(), |text, name| text.replace(&format!("{{{name}}}"), "?*"))
+    };
+    FileSet::parse(patterns.iter().map(with_stars).collect())
 }
 
 /// A pattern as a regular expression. Its first group is the path, which may also be that of a
