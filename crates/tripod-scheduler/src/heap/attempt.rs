@@ -17,7 +17,7 @@ use std::task::{Context, Poll};
 use tripod_memory::heap::{HeapAccount, HeapUsage, STEP_BYTES};
 
 use super::children::Children;
-use super::class::{BODY_BYTES_MIN, Class, Forecasts};
+use super::class::{BODY_BYTES_MIN, CROWD, Class, Forecasts};
 use super::forecast::{HeapNeed, TaskProgress, with_tolerance};
 use super::growth::Growth;
 use super::lock;
@@ -304,10 +304,12 @@ impl Attempt {
         self.probe.wake_task();
     }
 
-    /// See [`GateFacts::is_unnamed`]. Such a task needs room for its forecast before each poll, but
-    /// reserves none while it waits, since it may wait for a task that needs that room.
-    fn is_unnamed(&self) -> bool {
-        self.task.kind.is_none() && self.task.sort == Sort::Async && self.task.batch.is_none()
+    /// See [`GateFacts::has_loose_forecast`]. Such a task needs room for its forecast before each
+    /// poll, but reserves none while it waits, since it may wait for a task that needs that room.
+    fn has_loose_forecast(&self) -> bool {
+        self.task.sort == Sort::Async
+            && self.task.batch.is_none()
+            && (self.task.kind.is_none() || self.class.started.load(Relaxed) >= CROWD)
     }
 
     fn size_bytes(&self, state: &AttemptState) -> u64 {
@@ -383,6 +385,7 @@ impl Attempt {
         now_ns: u64,
     ) {
         let is_start = state.status == GateStatus::Unstarted;
+        let reserves = is_start && self.reserves_from_start(claim.need);
         state.began_ns =
             state.began_ns.map(|began_ns| began_ns + now_ns.saturating_sub(state.paused_ns));
         if is_start || now_ns > state.paused_ns {
@@ -394,9 +397,9 @@ impl Attempt {
         }
         state.reserved.outside_bytes = state.reserved.outside_bytes.max(claim.need.outside_bytes);
         (state.reserved.native_bytes, state.has_outgrown_native) = (claim.need.native_bytes, false);
-        state.expects_native |= is_start && claim.need.is_known && claim.need.native_bytes > 0;
+        state.expects_native |= reserves && claim.need.is_known && claim.need.native_bytes > 0;
         self.reserve(state, claim.need.own_bytes.max(state.kept_bytes));
-        if (is_start && !self.is_unnamed()) || (claim.is_request && !state.exchange.is_sending) {
+        if reserves || (claim.is_request && !state.exchange.is_sending) {
             state.kept_bytes = state.reserved.own_bytes;
         }
         state.body_bytes = claim.body_bytes;
@@ -458,7 +461,8 @@ impl Attempt {
         self.start(state);
         (state.began_ns, state.moved_ns) = (Some(now_ns), now_ns);
         (state.was_light, state.has_awaited, state.polled_ns) = (true, has_awaited, now_ns);
-        state.kept_bytes = if self.is_unnamed() { 0 } else { advance_bytes };
+        let is_unnamed = self.task.kind.is_none() && self.task.sort == Sort::Async;
+        state.kept_bytes = if is_unnamed { 0 } else { advance_bytes };
         state.used_bytes = self.usage().bytes;
         self.reserve(state, state.kept_bytes);
     }
@@ -504,9 +508,9 @@ impl Attempt {
             && usage.bytes
                 >= state.checked_bytes.unwrap_or(state.reserved.own_bytes).max(state.given_bytes)
                     + STEP_BYTES;
-        // Once a task without a kind has its usual size, a pause would only keep its memory in use
-        // for longer.
-        if state.has_outgrown && self.is_unnamed() {
+        // Once a task with a loose forecast has its usual size, a pause would only keep its memory
+        // in use for longer.
+        if state.has_outgrown && self.has_loose_forecast() {
             state.has_outgrown = self.unforeseen_bytes(state) > 0;
         }
         if has_grown && state.growth.is_headway {
@@ -533,6 +537,7 @@ impl Attempt {
             && state.growth.passed_on_bytes > self.limits.budget_bytes / SMALL_PARTS;
         self.review_reservation(state, has_grown, now_ns);
         if is_pending {
+            self.teach_passed_peak(state);
             self.review_trial(state, now_ns);
         }
         state.polled_age_ns = state.age_ns(now_ns);
@@ -548,9 +553,11 @@ impl Attempt {
         let is_past_peak = self.task.sort != Sort::Blocking
             && (2 * state.used_bytes).max(STEP_BYTES) < state.reserved.own_bytes
             && (self.has_peaked(state) || (!has_grown && self.is_overdue(state, 0, now_ns)));
+        let is_under_way =
+            state.growth.step_bytes > 0 || 4 * state.used_bytes >= state.reserved.own_bytes;
         if state.is_producer || is_past_peak {
             state.kept_bytes = 0;
-        } else if has_grown && !self.is_unnamed() {
+        } else if has_grown && is_under_way && !self.has_loose_forecast() {
             state.kept_bytes = state.reserved.own_bytes;
         }
         if self.task.sort == Sort::Async && state.is_unforeseen {
@@ -558,10 +565,10 @@ impl Attempt {
             state.kept_bytes = state.kept_bytes.min(self.need(state).own_bytes);
         }
         self.reserve(state, state.kept_bytes);
-        // So is a native forecast that was not known at the start, until the task begins to grow.
-        let is_guess =
-            self.task.sort == Sort::Async && !state.expects_native && state.native_peak_bytes == 0;
-        if (self.is_unnamed() || is_guess) && !state.awaits_work {
+        // So is a native forecast that was not known at the start, unless the task is growing.
+        let grows = state.native_bytes > state.native_at_poll_bytes && !self.has_loose_forecast();
+        let is_kept = self.task.sort != Sort::Async || state.expects_native || grows;
+        if !is_kept && !state.awaits_work {
             state.reserved.native_bytes = 0;
         }
     }
@@ -639,7 +646,7 @@ impl GatedTask for Arc<Attempt> {
             seen_bytes: self.read_forecasts(&state).work.own_bytes,
             only_tries,
             is_extra: self.task.is_extra && (is_request || self.task.batch.is_some()),
-            is_unnamed: self.is_unnamed(),
+            has_loose_forecast: self.has_loose_forecast(),
             is_ahead: is_next == Some(false),
         }
     }

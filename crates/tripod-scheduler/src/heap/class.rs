@@ -111,6 +111,8 @@ pub(crate) struct Forecasts {
     pub(super) peak_age_ns: f64,
     /// How many tasks have stayed far below their forecast since one last reached it.
     pub(super) misses: u32,
+    /// The highest peak that a task has freed again while it went on.
+    pub(super) passed_bytes: u64,
     pub(super) native: NativeForecast,
     /// The largest input of a task that has ended.
     pub(super) largest_input_bytes: u64,

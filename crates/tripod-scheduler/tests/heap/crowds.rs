@@ -1,4 +1,4 @@
-//! A crowd of running tasks, whose forecast rises.
+//! Tasks that live on after their peaks, as sessions do, and crowds of them.
 
 use tripod_scheduler::TaskHandle;
 
@@ -17,12 +17,17 @@ struct Sessions {
 
 impl Sessions {
     async fn start(scheduler: &TaskScheduler) -> Self {
+        Self::with_state(scheduler, TASKS, 0).await
+    }
+
+    async fn with_state(scheduler: &TaskScheduler, count: usize, state_kib: usize) -> Self {
         scheduler.set_concurrency(usize::MAX);
         let ((answer, answers), peak) = (mpsc::unbounded_channel(), Peak::default());
         let session = |_| {
             let (sender, mut messages) = mpsc::unbounded_channel();
             let (answer, peak) = (answer.clone(), peak.clone());
             let session = async move {
+                let _state = black_box(Vec::<u8>::with_capacity(state_kib << 10));
                 while let Some(mib) = messages.recv().await {
                     if mib > 0 {
                         drop((peak.rows(mib), sleep(MS).await));
@@ -32,7 +37,7 @@ impl Sessions {
             };
             (sender, scheduler.submit(Task::new(session).kind("session")).unwrap())
         };
-        let (senders, tasks) = (0..TASKS).map(session).unzip();
+        let (senders, tasks) = (0..count).map(session).unzip();
         sleep(SECOND).await;
         Self { senders, answers, tasks, peak }
     }
@@ -113,5 +118,39 @@ async fn a_task_that_is_paused_behind_a_crowd_can_be_explained_and_cancelled() {
     assert!(task.cancel());
     assert_eq!(task.await, Err(TaskError::Cancelled));
     assert_eq!(began.elapsed(), Duration::ZERO);
+    sessions.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_has_freed_its_peak_ends_the_slow_start() {
+    let (scheduler, _memory) = within(100);
+    let mut sessions = Sessions::with_state(&scheduler, 100, 0).await;
+    sessions.round(100, 0).await;
+    let elapsed = sessions.round(100, 2).await;
+    assert!(elapsed < 10 * MS && sessions.peak.take() <= 100, "{elapsed:?}");
+    sessions.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_has_grown_twice_holds_nobody_back_once_it_has_freed_that() {
+    let (_container, builder) = Container::of(128, 100);
+    let scheduler = builder.build().unwrap();
+    let mut sessions = Sessions::with_state(&scheduler, 300, 200).await;
+    sleep(10 * SECOND).await;
+    sessions.round(1, 4).await;
+    let elapsed = sessions.round(300, 0).await;
+    assert!(elapsed < 200 * MS, "{elapsed:?}");
+    sessions.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_tasks_reserve_nothing_for_a_peak_that_came_late() {
+    let (scheduler, _memory) = within(100);
+    let mut first = Sessions::with_state(&scheduler, 1, 0).await;
+    sleep(60 * SECOND).await;
+    first.round(1, 30).await;
+    first.end().await;
+    let mut sessions = Sessions::with_state(&scheduler, 100, 100).await;
+    assert_eq!(sessions.round(100, 0).await, Duration::ZERO);
     sessions.end().await;
 }

@@ -35,7 +35,7 @@ impl Attempt {
             }
             // Tasks that pass memory to each other seem to grow for as long as they live. So until
             // one has ended, only their next step counts.
-            _ if self.is_unnamed() && !reading.work.is_known => {
+            _ if self.has_loose_forecast() && !reading.work.is_known => {
                 native_bytes.min(state.native_bytes + reading.native_step_bytes)
             }
             _ => native_bytes,

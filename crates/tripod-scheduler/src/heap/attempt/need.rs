@@ -23,6 +23,7 @@ pub(super) struct ClassForecast {
     pub(super) native_bytes: u64,
     pub(super) native_step_bytes: u64,
     pub(super) largest_input_bytes: u64,
+    pub(super) passed_bytes: u64,
     ended: u64,
 }
 
@@ -39,6 +40,7 @@ impl Attempt {
                 native_bytes: forecasts.native.bytes(size_bytes),
                 native_step_bytes: forecasts.native.step_bytes,
                 largest_input_bytes: forecasts.largest_input_bytes,
+                passed_bytes: forecasts.passed_bytes,
                 ended: forecasts.ended,
             };
             state.reading.set(Some(reading));
@@ -50,7 +52,7 @@ impl Attempt {
     pub(in crate::heap) fn need(&self, state: &AttemptState) -> HeapNeed {
         // A forecast keeps a crowd from growing together. The only task of its place is no crowd,
         // and may be the consumer that frees the memory of all others.
-        let runs_alone = self.is_unnamed()
+        let runs_alone = self.has_loose_forecast()
             && state.status != GateStatus::Unstarted
             && self.class.members.load(Relaxed) == 1;
         if self.task.is_given || state.is_producer || runs_alone {

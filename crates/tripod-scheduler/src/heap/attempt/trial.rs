@@ -15,7 +15,7 @@ use tripod_model::Priority;
 
 use super::{Attempt, AttemptState, Sort};
 use crate::heap::class::Forecasts;
-use crate::heap::forecast::HeapNeed;
+use crate::heap::forecast::{HeapNeed, with_tolerance};
 use crate::heap::handoff::Handoff;
 use crate::heap::rule::{LITTLE_PARTS, STALL_NS};
 
@@ -61,9 +61,13 @@ impl Attempt {
 
     /// Whether the class would hold more than a quarter of its room if each of its tasks took as
     /// much as the largest has so far. For a task that keeps growing, a little is enough. Tasks
-    /// without a kind may be the stages of a pipeline, which end only together.
+    /// with a loose forecast may be sessions, or stages of a pipeline. And a task that has
+    /// freed its peak has shown how high that is, even if it never ends.
     fn is_heavy(&self, state: &AttemptState, need: HeapNeed) -> bool {
-        if self.is_unnamed() {
+        let passed_bytes = self.read_forecasts(state).passed_bytes;
+        if self.has_loose_forecast()
+            || need.bytes().max(need.native_bytes) <= with_tolerance(passed_bytes)
+        {
             return false;
         }
         let parts = if state.growth.step_bytes > 0 { LITTLE_PARTS } else { 4 };

@@ -96,7 +96,7 @@ impl<T: GatedTask> Gate<T> {
         let is_first = !it.claim.need.is_known
             && it.lacking_bytes + it.claim.class_bytes == 0
             && it.class.trials == 0;
-        let expected_bytes = if it.claim.is_unnamed { 0 } else { it.lacking_bytes };
+        let expected_bytes = if it.claim.has_loose_forecast { 0 } else { it.lacking_bytes };
         let only_frees = self.paused.contains(&it.key) && expected_bytes + it.claim.step_bytes == 0;
         let is_exempt = it.claim.is_request || it.claim.is_consumer || is_first || only_frees;
         !is_exempt

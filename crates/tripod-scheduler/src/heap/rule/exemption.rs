@@ -233,7 +233,8 @@ impl<T: GatedTask> Gate<T> {
             self.used_bytes(it, at).saturating_sub(exempt_task.map_or(0, |it| it.hold.bytes()));
         let lost_bytes = beside_bytes.saturating_sub(at.load.limit_bytes).min(idle_bytes);
         // The pause of a task that holds more than it lacks ties up more memory than it saves.
-        let held_bytes = if it.claim.is_unnamed { self.waiters[&it.key].held_bytes } else { 0 };
+        let held_bytes =
+            if it.claim.has_loose_forecast { self.waiters[&it.key].held_bytes } else { 0 };
         Patience {
             wait_ns: if it.lacking_bytes <= held_bytes { SETTLE_NS } else { STALL_NS },
             lost_quarters: (lost_bytes / (at.load.limit_bytes / 4).max(1))
@@ -253,7 +254,7 @@ impl<T: GatedTask> Gate<T> {
             return SETTLE_NS;
         }
         let mut held_bytes = 0;
-        let mut wait_ns = if it.claim.is_unnamed { STALL_NS } else { START_DELAY_NS };
+        let mut wait_ns = if it.claim.has_loose_forecast { STALL_NS } else { START_DELAY_NS };
         for (_, holder) in self.at_work() {
             held_bytes += holder.hold.bytes();
             if held_bytes > at.load.limit_bytes && holder.was_exempt {

@@ -42,9 +42,10 @@ pub(crate) struct GateFacts {
     /// Whether the task is a request or the item of a batch, and its class already has one for each
     /// processor. No other task needs it, so it can wait.
     pub(crate) is_extra: bool,
-    /// Whether only its place in the source says what the task is like. Nobody has said that such
-    /// tasks are alike, so their forecast holds them back less long at a standstill.
-    pub(crate) is_unnamed: bool,
+    /// Whether the task may be quite unlike the others of its class: only its place in the source
+    /// says what it is, or it is one of a crowd that has started, as sessions are. Its forecast
+    /// then holds it back less long at a standstill.
+    pub(crate) has_loose_forecast: bool,
     /// Whether the task's result has to wait for the result of an earlier task, which frees memory
     /// by itself.
     pub(crate) is_ahead: bool,

@@ -103,6 +103,8 @@ impl<T: GatedTask> Gate<T> {
         let before = std::mem::replace(&mut holder.hold, hold);
         let with_client = |hold: HeldMemory| if hold.is_with_client { hold.bytes() } else { 0 };
         let class = self.classes.entry(task.class()).or_default();
+        // A leader that has freed most of its memory has finished, even if it lives on.
+        class.lead.take_if(|lead| lead.key == key && hold.bytes() < before.bytes() / 4);
         class.held_bytes = class.held_bytes - before.bytes() + hold.bytes();
         class.with_clients_bytes =
             class.with_clients_bytes - with_client(before) + with_client(hold);
