@@ -8,7 +8,7 @@
 use std::collections::HashSet;
 use std::ffi::OsString;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use tripod_machine::estimates::CommandKind;
 use tripod_machine::ledger;
@@ -17,7 +17,7 @@ use tripod_text::printable::one_line;
 use tripod_text::units::plural;
 
 use super::freshness::{
-    CheckContext, Leftover, Place, Producers, RecordStore, TrackedTask, Tracking, hash_of,
+    CheckContext, Leftover, Producers, RecordStore, RunFiles, TrackedTask, Tracking, hash_of,
 };
 use super::positions::Positions;
 use super::work::{CommandOptions, Gathering, NamedTask, Temporary, Wording};
@@ -58,7 +58,7 @@ pub struct TaskList {
     /// The sheets and patterns from which matrices have their values.
     sources: Sources,
     producers: Producers,
-    read_by_run: Vec<Place>,
+    read_by_run: RunFiles,
     records: RecordStore,
     leftovers: Vec<Leftover>,
 }
@@ -104,8 +104,9 @@ impl TaskList {
         }
         let producers = data_flow::connect(&mut tasks).map_err(invalid)?;
         let tasks = order::sort(tasks).map_err(invalid)?;
-        let read = sources.sheets().chain(&preamble.dotenv_files).map(Path::new);
-        let read_by_run = read.chain([&*file.path]).map(Place::of_path).collect();
+        let sheets = sources.sheets().map(PathBuf::from).collect();
+        let dotenv_files = preamble.dotenv_files.iter().map(PathBuf::from).collect();
+        let read_by_run = RunFiles::new(&file.path, sheets, dotenv_files);
         let (file, leftovers) = (file.shown(), Vec::new());
         Ok(Self { file, preamble, tasks, sources, producers, read_by_run, records, leftovers })
     }

@@ -77,6 +77,7 @@ pub(crate) struct TaskSpec {
     /// Whether the task needs its old outputs.
     pub(crate) is_incremental: bool,
     pub(crate) may_fail: bool,
+    pub(crate) has_matrix: bool,
 }
 
 /// What the checks of a run have in common.
@@ -84,10 +85,25 @@ pub(crate) struct TaskSpec {
 pub(crate) struct CheckContext {
     pub(crate) records: RecordStore,
     pub(crate) producers: Producers,
-    /// The task file, and its sheets and dotenv files.
-    pub(crate) read_by_run: Vec<Place>,
+    pub(crate) read_by_run: RunFiles,
     /// Whether tasks run even if they are up to date.
     pub(crate) is_forced: bool,
+}
+
+/// The files from which the tasks of a run are made.
+#[derive(Debug)]
+pub(crate) struct RunFiles {
+    sheets: Vec<PathBuf>,
+    dotenv_files: Vec<PathBuf>,
+    /// The places of these and of the task file.
+    places: Vec<Place>,
+}
+
+impl RunFiles {
+    pub(crate) fn new(task_file: &Path, sheets: Vec<PathBuf>, dotenv_files: Vec<PathBuf>) -> Self {
+        let paths = sheets.iter().chain(&dotenv_files).map(PathBuf::as_path).chain([task_file]);
+        Self { places: paths.map(Place::of_path).collect(), sheets, dotenv_files }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,7 +131,7 @@ struct TrackedGraph {
     nodes: Vec<TrackedNode>,
     records: RecordStore,
     producers: Producers,
-    read_by_run: Vec<Place>,
+    read_by_run: RunFiles,
     is_forced: bool,
 }
 
@@ -424,7 +440,7 @@ impl TrackedNode {
 
 impl TrackedGraph {
     fn is_read_by_run(&self, path: &Path) -> bool {
-        self.read_by_run.contains(&Place::of_path(path))
+        self.read_by_run.places.contains(&Place::of_path(path))
     }
 }
 

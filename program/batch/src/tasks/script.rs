@@ -39,7 +39,8 @@ impl ScriptRules {
         let text = script.as_bytes();
         let mut parts = if self.stops_on_error { Outline::of(text)?.parts } else { Vec::new() };
         parts.retain(|part| can_be_checked(part, text));
-        let has_pipeline = || parts.iter().any(|part| !is_substitution(part));
+        let has_pipeline =
+            || parts.iter().any(|it| !is_substitution(it) && it.kind != PartKind::Chain);
         let mut program = match shell.bash_for(text).filter(|_| !parts.is_empty()) {
             Some((bash, options)) => {
                 let text = [(options + &in_one_line(CHECKS)).into(), with_checks(text, &parts)];
@@ -81,7 +82,8 @@ fn can_be_checked(part: &ScriptPart, script: &[u8]) -> bool {
     let following = script[part.span.end..].split(|byte| b";\n".contains(byte));
     let mut following = following.map(<[u8]>::trim_ascii);
     let next = following.find(|command| !matches!(command, [] | [b'#', ..]));
-    part.kind == PartKind::WritingLoop || !next.is_some_and(|command| has(command, "PIPESTATUS"))
+    let status = if part.kind == PartKind::Chain { "$?" } else { "PIPESTATUS" };
+    part.kind == PartKind::WritingLoop || !next.is_some_and(|command| has(command, status))
 }
 
 fn with_checks(script: &[u8], parts: &[ScriptPart]) -> Vec<u8> {
@@ -91,6 +93,8 @@ fn with_checks(script: &[u8], parts: &[ScriptPart]) -> Vec<u8> {
         let (before, after) = match kind {
             PartKind::Pipeline => ("{ ", r#"; eval "${__tripod_pipeline-(exit \$?)}"; }"#),
             PartKind::AskedPipeline => ("{ ", r#"; eval "${__tripod_asked-(exit \$?)}"; }"#),
+            // As a command of its own, the status counts for `set -e`.
+            PartKind::Chain => ("{ ", "; (exit $?); }"),
             // The status of a loop is that of its last command, which is often a mere condition.
             PartKind::WritingLoop => ("{ ", "; :; }"),
             PartKind::Substitution => (r#"eval "${__tripod_substitution-}"; "#, ""),
@@ -124,7 +128,8 @@ mod tests {
     fn output_of(script: &str) -> Option<String> {
         let rules = ScriptRules { stops_on_error: true, needs_variables: true };
         let program = rules.program(&Shell::default(), script.as_ref()).unwrap();
-        let output = program.command().output().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let output = program.command().current_dir(&folder).output().unwrap();
         let printed = String::from_utf8(output.stdout).unwrap().trim().replace('\n', " ");
         assert!(output.status.success() || !printed.contains("on"), "it went on: {script}");
         output.status.success().then_some(printed)
@@ -167,6 +172,9 @@ mod tests {
             "cat <<E\n$(false)\nE",
             "cat <<E | false | cat\nE",
             "echo $no_such_variable",
+            "cp /dev/null /missing/ && true",
+            "for x in a b; do false > out && true; done",
+            "true > out && false | cat >> out && true",
         ] {
             assert_eq!(output_of(&format!("{script}\necho on")), None, "{script}");
         }
@@ -214,6 +222,13 @@ mod tests {
             "if false | true; then echo y; fi",
             "yes | grep -q y && echo y",
             "false | false && echo n; echo y",
+            "false > /dev/null && echo n; false 2> out && echo n; echo y",
+            "grep x /dev/null > out && echo n; echo y",
+            "false > out && echo n || echo y",
+            "false > out && echo n; [ $? = 1 ] && echo y",
+            "if false > out && echo n; then exit 0; else echo y; exit 0; fi",
+            "f() { false > out && echo n; echo y; }; f || exit 1",
+            "cat <<E > out && cat out\ny\nE",
             "false | true || echo n; echo y",
             "! yes | grep -q y || echo y",
             "f() { false | true; }; if f; then echo y; fi",

@@ -1,5 +1,5 @@
 //! Finds the places in a shell script where a failure would go unnoticed under `set -e`: inside a
-//! pipeline, and inside a substitution.
+//! pipeline, inside a substitution, and before `&&`.
 //!
 //! The grammar is that of bash. *Questions* are left out, since a failure there is an answer. A
 //! condition is a question, unless the script gives up when it is false, as after `|| exit 1`.
@@ -37,6 +37,8 @@ pub(crate) enum PartKind {
     Pipeline,
     /// Such a pipeline in a function that is also called in a question.
     AskedPipeline,
+    /// Commands with `&&` between them, of which all but the last write files.
+    Chain,
     /// A loop that writes into a pipeline, or ends a `<(...)`.
     WritingLoop,
     /// The commands in `$(...)` or backquotes.
@@ -69,6 +71,8 @@ struct Parser<'a> {
     is_in_function: bool,
     /// The loop that has ended last.
     last_loop: Range<usize>,
+    /// Where the last redirection of standard output into a file begins.
+    last_write: Option<usize>,
     /// The name and the body of each function so far.
     functions: Vec<(&'a [u8], Range<usize>)>,
     /// The words in questions.
@@ -88,6 +92,7 @@ impl Outline {
             depth: 0,
             is_in_function: false,
             last_loop: 0..0,
+            last_write: None,
             functions: Vec::new(),
             asked: HashSet::new(),
             outline: Self::default(),
@@ -134,7 +139,7 @@ impl<'a> Parser<'a> {
     }
 
     fn and_or(&mut self) -> Parsed {
-        let (start, mut is_after_or) = (self.start, false);
+        let (start, mut is_after_or, mut is_chain) = (self.start, false, true);
         loop {
             let own_start = self.start;
             self.pipeline()?;
@@ -142,8 +147,12 @@ impl<'a> Parser<'a> {
                 self.note_question(start..own_start);
             }
             if !matches!(self.token, Token::And | Token::Or) {
+                if is_chain && own_start > start {
+                    self.add(PartKind::Chain, start..self.end);
+                }
                 return Ok(());
             }
+            is_chain &= self.token == Token::And && self.writes_files(own_start..self.end);
             if is_test(&self.text[own_start..self.end]) {
                 self.note_question(own_start..self.end);
             }
@@ -348,6 +357,19 @@ impl<'a> Parser<'a> {
         let is_called = |name: &[u8]| words(&self.text[span.clone()]).any(|word| word == name);
         let mut called = self.functions.iter().filter(|(name, _)| is_called(name));
         has_exit(span.clone()) || called.any(|(_, body)| has_exit(body.clone()))
+    }
+
+    /// Whether the commands in `span`, which were read last, are there to write files, and not to
+    /// ask something.
+    fn writes_files(&self, span: Range<usize>) -> bool {
+        let commands = &self.text[span.clone()];
+        let is_copy =
+            words(commands).next().is_some_and(|it| matches!(it, b"cp" | b"mv" | b"rsync"));
+        let asks = commands.starts_with(b"!")
+            || is_test(commands)
+            || words(commands)
+                .any(|it| matches!(it, b"cmp" | b"diff" | b"grep" | b"rg" | b"zgrep"));
+        (is_copy || self.last_write.is_some_and(|at| span.contains(&at))) && !asks
     }
 
     fn note_question(&mut self, span: Range<usize>) {

@@ -30,10 +30,22 @@ fn existing_outputs_are_adopted_without_a_start() {
     let script = format!(
         "{CHAIN}
         echo 1 | tee a > b; t --adopt; said 'c still has to run: the output c is missing'; said '2 of 3 tasks'
-        t; t; echo 2 > in; touch -d yesterday a; t --adopt; said 'in is newer than its outputs'; t
+        t; t; echo 2 > in; touch -d yesterday a; t --adopt; said 'the input in has changed'; t
         echo 3 > in; touch -d yesterday a; t --adopt --force; t"
     );
     check(&script, "c\na\nb\nc\n");
+}
+
+#[test]
+fn outputs_that_may_be_stale_are_not_adopted() {
+    let script = r#"
+        echo 'dotenv = ".env"' > tasks.toml; echo MIN=1 > .env; printf 'sample,w\nA,1\n' > s.csv
+        task a 'echo $w $MIN | tee $sample.o; [ ! -e broken ]' "$SHEET" 'outputs = "${sample}.o"'
+        echo old > A.o; touch -d yesterday A.o; t --adopt; said 's.csv is newer than its outputs'
+        touch -d '2 days ago' s.csv; t --adopt; said '.env is newer than its outputs'; t
+        sed -i s/A,1/A,2/ s.csv; touch -d '2 days ago' s.csv; t --adopt; said '0 of 1 task'
+        touch broken; t; t --adopt; said 'its last attempt has not succeeded'; rm broken; t"#;
+    check(script, "1 1\n2 1\nexit 1\n2 1\n");
 }
 
 #[test]

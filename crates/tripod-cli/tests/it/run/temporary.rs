@@ -63,7 +63,7 @@ fn a_result_is_not_adopted_for_a_new_input_with_an_old_time() {
         task all 'cat "$@" > all' 'after = "s"' 'outputs = "all"'
         copy() { echo $1 > raw/$2; touch -d 2020-01-01 raw/$2; }
         mkdir raw; copy a a; t
-        copy b b; t --adopt; said 'made from other inputs'; t; echo $(cat all)
+        copy b b; t --adopt; said 'it gathers other tasks than before'; t; echo $(cat all)
         copy c b; t --adopt; t; echo $(cat all)
         rm raw/a; t --adopt; t; cat all"#;
     check(script, "a b\na c\nc\n");

@@ -7,7 +7,7 @@ use tripod_text::printable::one_line;
 use super::producers::Producer;
 use super::record::TaskRecord;
 use super::scan::TaskScan;
-use super::{TrackedTask, Tracking};
+use super::{RunFiles, TrackedTask, Tracking};
 use crate::log::change::{Change, ChangeKind};
 
 /// What a run would do with a task that has a record.
@@ -110,17 +110,8 @@ impl TrackedTask {
         match changes.iter().find(counts) {
             _ if spec.files.outputs.is_empty() => Adoption::Needless,
             Some(obstacle) => Adoption::Refused(obstacle.to_string()),
-            None if let Some(input) =
-                scan.input_after_outputs(self.upstream()).filter(|_| !self.graph.is_forced) =>
-            {
-                let input = one_line(input);
-                Adoption::Refused(format!(
-                    "{input} is newer than its outputs; --force adopts them nevertheless"
-                ))
-            }
-            None if !self.graph.is_forced && old.is_some_and(|old| is_known_stale(scan, old)) => {
-                let reason = "its outputs were made from other inputs or dependencies";
-                Adoption::Refused(format!("{reason}; --force adopts them nevertheless"))
+            None if let Some(doubt) = self.doubt(scan, old).filter(|_| !self.graph.is_forced) => {
+                Adoption::Refused(format!("{doubt}; --force adopts its outputs nevertheless"))
             }
             None => match self.graph.records.write(&self.key(), &scan.record) {
                 Ok(()) => Adoption::Adopted,
@@ -128,16 +119,21 @@ impl TrackedTask {
             },
         }
     }
-}
 
-/// Whether the outputs are still those of the `old` record, while their sources are not. Times
-/// cannot show that: a copied file may be new, and yet have an old time.
-fn is_known_stale(scan: &TaskScan, old: &TaskRecord) -> bool {
-    use ChangeKind::{InputAdded, InputChanged, InputRemoved, OutputChanged};
-    let changes = scan.changes(old, false);
-    let has = |kind| changes.iter().any(|change| change.kind == kind);
-    let after = old.after.as_ref().zip(scan.record.after.as_ref());
-    let has_other_dependencies = after.is_some_and(|(old, new)| old.keys().ne(new.keys()));
-    !has(OutputChanged)
-        && (has_other_dependencies || [InputAdded, InputChanged, InputRemoved].into_iter().any(has))
+    /// Why the outputs may be stale. If they are still those of the `old` record, that tells how
+    /// they were made. Otherwise only times do.
+    fn doubt(&self, scan: &TaskScan, old: Option<&TaskRecord>) -> Option<String> {
+        if old.is_some_and(|old| old.is_void) {
+            return Some("its last attempt has not succeeded".to_owned());
+        }
+        let mut changes = old.map(|old| scan.changes(old, false)).unwrap_or_default();
+        changes.retain(|it| it.kind != ChangeKind::OutputMissing);
+        if !changes.is_empty() && changes.iter().all(|it| it.kind != ChangeKind::OutputChanged) {
+            return Some(changes[0].to_string());
+        }
+        let RunFiles { sheets, dotenv_files, .. } = &self.graph.read_by_run;
+        let others = sheets.iter().filter(|_| self.spec().has_matrix).chain(dotenv_files);
+        let input = scan.input_after_outputs(self.upstream(), others)?;
+        Some(format!("{} is newer than its outputs", one_line(input)))
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -170,16 +171,19 @@ impl TaskScan {
         before.inputs.keys().chain(self.inputs.keys()).find(has_changed).cloned()
     }
 
-    /// A file that was modified after all outputs, if there are any: an input, or one that the
-    /// `upstream` tasks read.
+    /// A file that was modified after all outputs, if there are any: an input, one that the
+    /// `upstream` tasks read, or one of `others`.
     pub(super) fn input_after_outputs<'a>(
         &'a self,
         upstream: impl Iterator<Item = &'a TrackedNode>,
+        mut others: impl Iterator<Item = &'a PathBuf>,
     ) -> Option<&'a PathBuf> {
-        let written = self.outputs.values().filter_map(FileState::modified).max()?;
+        let written = Some(self.outputs.values().filter_map(FileState::modified).max()?);
         let earlier = upstream.filter_map(|node| node.state.get()).flat_map(|state| &state.inputs);
         let mut inputs = self.inputs.iter().chain(earlier);
-        inputs.find(|(_, file)| file.modified() > Some(written)).map(|(path, _)| path)
+        let modified = |path: &Path| path.metadata().ok().map(|it| (it.mtime(), it.mtime_nsec()));
+        let input = inputs.find(|(_, file)| file.modified() > written).map(|(path, _)| path);
+        input.or_else(|| others.find(|path| modified(path) > written))
     }
 
     /// Whether `path` is an input or an output.

@@ -32,6 +32,8 @@ __tripod_asked='__tripod_check asked "$?" "${PIPESTATUS[@]}"';
 
 __tripod_report() {
     [[ $1 != 0 && $1 != 141 && $- = *e* ]] || return 0;
+    # A script that has ended has read all that it wanted.
+    kill -0 $$ 2> /dev/null || return 0;
     echo "tripod: a program in a substitution has failed with exit code $1; if that is fine, add || true" >&2;
     trap - EXIT;
     __tripod_exit "$1";

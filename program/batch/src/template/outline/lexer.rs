@@ -57,7 +57,13 @@ impl<'a> Parser<'a> {
         self.position += len;
         match token {
             Token::Word => self.word()?,
-            Token::Redirection => self.redirection()?,
+            Token::Redirection => {
+                let start = self.start;
+                self.redirection()?;
+                if is_into_file(&self.text[start..self.position]) {
+                    self.last_write = Some(start);
+                }
+            }
             Token::Arithmetic => self.enclosed(b')')?,
             Token::Newline => self.here_document_bodies(),
             _ => {}
@@ -274,4 +280,12 @@ fn unescaped(wanted: u8, text: &[u8]) -> Option<usize> {
         is_escaped = !was_escaped && *byte == b'\\';
         *byte == wanted && !was_escaped
     })
+}
+
+/// Whether a redirection sends standard output into a file.
+fn is_into_file(redirection: &[u8]) -> bool {
+    let operator = redirection.strip_prefix(b"1").unwrap_or(redirection);
+    let Some(rest) = operator.strip_prefix(b">") else { return false };
+    let target = rest.strip_prefix(b">").unwrap_or(rest).trim_ascii();
+    !(target.starts_with(b"&") || target.starts_with(b"/dev/"))
 }

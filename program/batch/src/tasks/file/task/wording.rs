@@ -50,6 +50,7 @@ impl FileTask {
             is_temporary: self.is_temporary,
             is_incremental: self.is_incremental,
             may_fail: self.may_fail,
+            has_matrix: self.family.is_some(),
             name: self.name,
             files: self.files,
         }
