@@ -427,6 +427,7 @@ impl Heap {
     fn ask(&self, attempt: &Arc<Attempt>, given_bytes: Option<u64>, now_ns: u64) -> bool {
         let mut gate = self.gate();
         let mut state = attempt.state();
+        let was_resumed = state.status == GateStatus::Resumed;
         match state.status {
             // The task of a request can end on another thread, so the attempt may have ended
             // meanwhile.
@@ -450,7 +451,14 @@ impl Heap {
                 && gate
                     .line_length(line_of(attempt.class.id(), attempt.task.size_bytes.unwrap_or(0)))
                     < class::CROWD as usize;
-            attempt.state().keeps_permits |= keeps_permits;
+            let mut state = attempt.state();
+            state.keeps_permits |= keeps_permits;
+            if was_resumed && attempt.return_room_for_poll(&mut state) {
+                let hold = attempt.hold(&state).unwrap_or_default();
+                state.reported = Some(hold);
+                gate.update(attempt.seniority, attempt, hold);
+            }
+            drop(state);
             self.calm.end();
             self.unlock(gate);
             return keeps_permits;

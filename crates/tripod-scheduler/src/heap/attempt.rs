@@ -144,8 +144,6 @@ pub(super) struct AttemptState {
     polls: u64,
     /// Whether the attempt was let through before the need of its class was known.
     is_unforeseen: bool,
-    /// Whether the attempt has started with a known forecast of native memory.
-    expects_native: bool,
     /// Whether the last poll was seen to be a [handoff](super::handoff).
     has_spawned: bool,
     /// Whether it was seen or is expected to be one.
@@ -208,6 +206,8 @@ pub(super) struct AttemptState {
     /// than its reservation.
     checked_bytes: Option<u64>,
     pub(super) share: Share,
+    /// Whether the share has last changed during a handoff, and not in a poll.
+    pub(super) is_share_of_handoff: bool,
     /// The attempt's native memory at the last measurement, and its peak.
     native_bytes: u64,
     native_peak_bytes: u64,
@@ -312,6 +312,13 @@ impl Attempt {
             && (self.task.kind.is_none() || self.class.started.load(Relaxed) >= CROWD)
     }
 
+    /// Whether the attempt keeps its forecast reserved from its start on. An async task may wait
+    /// for any time before it grows, and needs room again for each poll, so it does that only once
+    /// it grows.
+    fn reserves_from_start(&self) -> bool {
+        self.task.sort != Sort::Async || self.task.batch.is_some()
+    }
+
     fn size_bytes(&self, state: &AttemptState) -> u64 {
         self.task.sort.learned_size(self.task.size_bytes.unwrap_or(state.exchange.received_bytes))
     }
@@ -385,7 +392,6 @@ impl Attempt {
         now_ns: u64,
     ) {
         let is_start = state.status == GateStatus::Unstarted;
-        let reserves = is_start && self.reserves_from_start(claim.need);
         state.began_ns =
             state.began_ns.map(|began_ns| began_ns + now_ns.saturating_sub(state.paused_ns));
         if is_start || now_ns > state.paused_ns {
@@ -397,9 +403,10 @@ impl Attempt {
         }
         state.reserved.outside_bytes = state.reserved.outside_bytes.max(claim.need.outside_bytes);
         (state.reserved.native_bytes, state.has_outgrown_native) = (claim.need.native_bytes, false);
-        state.expects_native |= reserves && claim.need.is_known && claim.need.native_bytes > 0;
         self.reserve(state, claim.need.own_bytes.max(state.kept_bytes));
-        if reserves || (claim.is_request && !state.exchange.is_sending) {
+        if (is_start && self.reserves_from_start())
+            || (claim.is_request && !state.exchange.is_sending)
+        {
             state.kept_bytes = state.reserved.own_bytes;
         }
         state.body_bytes = claim.body_bytes;
@@ -461,8 +468,7 @@ impl Attempt {
         self.start(state);
         (state.began_ns, state.moved_ns) = (Some(now_ns), now_ns);
         (state.was_light, state.has_awaited, state.polled_ns) = (true, has_awaited, now_ns);
-        let is_unnamed = self.task.kind.is_none() && self.task.sort == Sort::Async;
-        state.kept_bytes = if is_unnamed { 0 } else { advance_bytes };
+        state.kept_bytes = if self.reserves_from_start() { advance_bytes } else { 0 };
         state.used_bytes = self.usage().bytes;
         self.reserve(state, state.kept_bytes);
     }
@@ -479,6 +485,17 @@ impl Attempt {
         state.kept_bytes = state.kept_bytes.min(own_bytes);
         (state.reserved.outside_bytes, state.reserved.native_bytes, state.trial_ns) = (0, 0, None);
         self.reserve(state, state.kept_bytes);
+    }
+
+    /// Gives back what an async task was granted for a poll that it does not get after all. Paused
+    /// tasks would otherwise hold the room that they all wait for. Returns whether it has.
+    pub(super) fn return_room_for_poll(&self, state: &mut AttemptState) -> bool {
+        let returns = !self.reserves_from_start() && !self.awaits_native_work(state);
+        if returns {
+            state.reserved.native_bytes = 0;
+            self.reserve(state, state.kept_bytes);
+        }
+        returns
     }
 
     pub(super) fn set_given(&self, state: &mut AttemptState, bytes: u64) {
@@ -565,10 +582,11 @@ impl Attempt {
             state.kept_bytes = state.kept_bytes.min(self.need(state).own_bytes);
         }
         self.reserve(state, state.kept_bytes);
-        // So is a native forecast that was not known at the start, unless the task is growing.
+        // So is the native forecast of a task that is not growing.
+        let is_guess = self.task.sort == Sort::Async && state.is_unforeseen;
         let grows = state.native_bytes > state.native_at_poll_bytes && !self.has_loose_forecast();
-        let is_kept = self.task.sort != Sort::Async || state.expects_native || grows;
-        if !is_kept && !state.awaits_work {
+        let is_kept = (self.reserves_from_start() && !is_guess) || grows;
+        if !is_kept && !self.awaits_native_work(state) {
             state.reserved.native_bytes = 0;
         }
     }

@@ -134,6 +134,8 @@ pub(super) struct NativeForecast {
     by_magnitude: BTreeMap<Option<u32>, u64>,
     /// The most that a task has added from one poll to the next.
     pub(super) step_bytes: u64,
+    /// The highest peak that a task has reached during a handoff.
+    pub(super) of_handoff_bytes: u64,
 }
 
 impl NativeForecast {

@@ -184,17 +184,21 @@ fn divide(
     let of_handoffs = running_handoffs / (polls.len() as f64 + running_handoffs);
     let (trials, others): (Vec<_>, Vec<_>) =
         polls.iter().cloned().partition(|attempt| attempt.state().is_trial());
-    for (attempts, fraction) in [
-        (&trials, 1.0 / trials.len() as f64),
-        (&others, 1.0 / polls.len() as f64),
-        (handoffs, of_handoffs / handoffs.len() as f64),
+    for (attempts, fraction, is_of_handoff) in [
+        (&trials, 1.0 / trials.len() as f64, false),
+        (&others, 1.0 / polls.len() as f64, false),
+        (handoffs, of_handoffs / handoffs.len() as f64, true),
     ] {
         let part = |bytes| (bytes as f64 * fraction) as i64;
         let part = ProcessSize {
             resident_bytes: part(change.resident_bytes),
             uncounted_bytes: part(change.uncounted_bytes),
         };
-        attempts.iter().for_each(|attempt| attempt.state().share.add(part, peak_bytes));
+        for attempt in attempts {
+            let mut state = attempt.state();
+            state.share.add(part, peak_bytes);
+            state.is_share_of_handoff = is_of_handoff;
+        }
     }
 }
 

@@ -144,10 +144,9 @@ async fn a_task_that_has_grown_twice_holds_nobody_back_once_it_has_freed_that() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_tasks_reserve_nothing_for_a_peak_that_came_late() {
+async fn tasks_reserve_nothing_before_they_grow() {
     let (scheduler, _memory) = within(100);
     let mut first = Sessions::with_state(&scheduler, 1, 0).await;
-    sleep(60 * SECOND).await;
     first.round(1, 30).await;
     first.end().await;
     let mut sessions = Sessions::with_state(&scheduler, 100, 100).await;

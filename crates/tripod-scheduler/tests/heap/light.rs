@@ -182,21 +182,20 @@ async fn a_closed_budget_holds_back_the_very_next_task() {
 async fn light_tasks_take_only_a_little_of_the_budget_without_a_reservation() {
     let (scheduler, _memory) = within(256);
     let started = Arc::new(AtomicUsize::new(0));
-    let late = |wait| {
+    let holding = |wait| {
         let started = Arc::clone(&started);
         job(&scheduler, 0, async move {
             started.fetch_add(1, Ordering::Relaxed);
-            sleep(wait).await;
-            drop(block(200 * KIB));
+            drop((block(192 * KIB), sleep(wait).await));
         })
     };
-    warm_up(async || late(MS).await.unwrap()).await;
+    warm_up(async || holding(MS).await.unwrap()).await;
     scheduler.set_concurrency(5000);
     started.store(0, Ordering::Relaxed);
-    let _many = Vec::from_iter((0..3000).map(|_| late(SECOND)));
+    let _many = Vec::from_iter((0..3000).map(|_| holding(SECOND)));
     settle().await;
-    let reserved_kib = started.load(Ordering::Relaxed) as u64 * 192;
-    assert!((240..=256).contains(&(reserved_kib / KIB)), "{reserved_kib} KiB");
+    let held_kib = started.load(Ordering::Relaxed) as u64 * 192;
+    assert!((240..=256).contains(&(held_kib / KIB)), "{held_kib} KiB");
 }
 
 #[tokio::test(start_paused = true)]

@@ -447,20 +447,6 @@ async fn a_kind_is_small_only_until_one_of_its_tasks_grows_or_its_memory_adds_up
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_learned_reservation_that_is_not_used_is_given_up_at_a_standstill() {
-    let ((scheduler, _memory), gate) = (within(16), Gate::new());
-    let late = async { (sleep(MS).await, drop(rows(12))) };
-    scheduler.submit(Task::new(late).kind("upload")).unwrap().await.unwrap();
-    let _idle = [(); 3].map(|()| scheduler.submit(holding(0, &gate).kind("upload")).unwrap());
-    tokio::time::timeout(MS, scheduler.submit(Task::new(async {})).unwrap())
-        .await
-        .unwrap()
-        .unwrap();
-    assert!(tokio::time::timeout(900 * MS, gate.until_arrivals(2)).await.is_err());
-    tokio::time::timeout(1500 * MS, gate.until_arrivals(3)).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
 async fn tasks_whose_learned_reservations_fill_the_budget_get_a_buffer_or_a_child() {
     for is_child in [false, true] {
         let (scheduler, memory) = within(64);
@@ -636,8 +622,8 @@ async fn a_learned_need_waits_until_the_control_group_has_room() {
     let ((container, scheduler), gate) = (Container::new(), Gate::new());
     let late = async { (sleep(SECOND).await, drop(rows(40))) };
     scheduler.submit(Task::new(late).kind("parse")).unwrap().await.unwrap();
-    // These have not allocated yet, and each may come to take 50 MiB.
-    let submit = |_| scheduler.submit(holding(0, &gate).kind("parse")).unwrap();
+    // These have begun to allocate, and each may come to take 50 MiB.
+    let submit = |_| scheduler.submit(holding(12, &gate).kind("parse")).unwrap();
     let tasks = [0, 1, 2].map(submit);
     sleep(100 * MS).await;
     assert_eq!(tasks.each_ref().map(|task| task.status() == WAITS), [false, false, true]);
@@ -645,7 +631,7 @@ async fn a_learned_need_waits_until_the_control_group_has_room() {
     assert!(why.ends_with("near the memory limit of its control group"), "{why}");
 
     // One of them ends, but a trim does not get its pages back.
-    container.set_resident_mib(60);
+    container.set_resident_mib(100);
     sleep(400 * MS).await;
     gate.open(1);
     sleep(300 * MS).await;

@@ -150,6 +150,11 @@ async fn sockets_take_from_a_control_group_of_version_1() {
     }
 }
 
+fn holding_native(container: &Container, mib: u64, gate: &Gate) -> Task<()> {
+    let (container, gate) = (container.clone(), gate.clone());
+    Task::new(async move { drop((container.malloc(mib), gate.pass().await)) })
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_peak_between_two_readings_is_learned_and_does_not_fade() {
     let ((container, scheduler), gate) = (contained(200), Gate::new());
@@ -157,7 +162,8 @@ async fn a_peak_between_two_readings_is_learned_and_does_not_fade() {
         Task::new(async move { drop((sleep(SECOND).await, container.malloc(120))) }).kind("encode")
     };
     Peak::default().of(&scheduler, std::iter::repeat_n(container.clone(), 40).map(encode)).await;
-    let later = [(); 2].map(|()| scheduler.submit(holding(0, &gate).kind("encode")).unwrap());
+    let later = || holding_native(&container, 120, &gate).kind("encode");
+    let later = [(); 2].map(|()| scheduler.submit(later()).unwrap());
     sleep(SECOND).await;
     assert_eq!(later.map(|task| task.status() == WAITS), [false, true]);
 }
@@ -189,8 +195,38 @@ async fn small_inputs_that_take_little_do_not_lower_the_forecast_for_large_ones(
     Peak::default().of(&scheduler, [task(large)].into_iter()).await;
     Peak::default().of(&scheduler, [small; 100].map(task).into_iter()).await;
     let gate = Gate::new();
-    let later = || holding(0, &gate).kind("compress").input_bytes(large.0);
+    let later = || holding_native(&container, 120, &gate).kind("compress").input_bytes(large.0);
     let later = [(); 2].map(|()| scheduler.submit(later()).unwrap());
     sleep(SECOND).await;
     assert_eq!(later.map(|task| task.status() == WAITS), [false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_another_thread_wakes_reserves_nothing_for_what_its_polls_take() {
+    let (container, scheduler) = contained(200);
+    let (answer, mut answers) = mpsc::unbounded_channel();
+    let open = |_| {
+        let (sender, mut messages) = mpsc::unbounded_channel();
+        let (container, answer) = (container.clone(), answer.clone());
+        let session = async move {
+            while let Some(mib) = messages.recv().await {
+                drop((container.malloc(mib), sleep(MS).await));
+                answer.send(()).unwrap();
+            }
+        };
+        (sender, scheduler.submit(session).unwrap())
+    };
+    let (first, task) = open(0);
+    sleep(60 * SECOND).await;
+    std::thread::spawn(move || first.send(60).unwrap()).join().unwrap();
+    soon(task).await.unwrap();
+    soon(answers.recv()).await.unwrap();
+
+    let (began, sessions) = (Instant::now(), Vec::from_iter((0..20).map(open)));
+    sessions.iter().for_each(|(sender, _)| sender.send(0).unwrap());
+    for _ in &sessions {
+        soon(answers.recv()).await.unwrap();
+    }
+    assert!(began.elapsed() < 100 * MS, "{:?}", began.elapsed());
+    scheduler.shutdown(Drain::Now).await;
 }

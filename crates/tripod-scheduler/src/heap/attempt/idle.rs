@@ -4,8 +4,8 @@
 //! route that also serves large answers, would hold that guess for as long as it lives.
 
 use super::{Attempt, AttemptState, GateStatus, Sort};
-use crate::heap::forecast::{HeapNeed, faded, with_tolerance};
-use crate::heap::rule::{BRIEF_NS, SETTLE_NS, STALL_NS, shortened};
+use crate::heap::forecast::{faded, with_tolerance};
+use crate::heap::rule::{BRIEF_NS, SETTLE_NS, shortened};
 
 impl AttemptState {
     /// The most memory of all sorts that the attempt has had.
@@ -60,15 +60,6 @@ impl Attempt {
         {
             self.change_forecasts(state, |it| it.passed_bytes = it.passed_bytes.max(peak_bytes));
         }
-    }
-
-    /// Whether the attempt keeps its forecast from its start on. A task that may wait long before
-    /// it grows, such as a session, keeps it only once it grows.
-    pub(super) fn reserves_from_start(&self, need: HeapNeed) -> bool {
-        let peaks_soon = || self.class.forecasts().peak_age_ns < STALL_NS as f64;
-        self.task.sort != Sort::Async
-            || self.task.batch.is_some()
-            || (self.task.kind.is_some() && need.is_known && peaks_soon())
     }
 
     /// Whether the attempt is `margin_ns` beyond twice the age at which similar ones have peaked.

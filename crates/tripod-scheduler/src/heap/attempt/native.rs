@@ -54,6 +54,14 @@ impl Attempt {
         if is_doubtful && !self.class.is_half_full.load(Relaxed) { 0 } else { bytes }
     }
 
+    /// Whether native memory may come while the attempt waits. Any task that another thread wakes
+    /// seems to hand off work, so such work must have been seen to take it.
+    pub(super) fn awaits_native_work(&self, state: &AttemptState) -> bool {
+        let reading = self.read_forecasts(state);
+        state.awaits_work
+            && (state.has_spawned || 2 * reading.native_of_handoff_bytes >= reading.native_bytes)
+    }
+
     /// The attempt's native memory now and at its peak.
     fn native_bytes(&self, state: &AttemptState) -> (u64, u64) {
         let heap_peak_bytes = self.usage().peak_bytes + self.probe.peak_bytes();
@@ -84,6 +92,11 @@ impl Attempt {
             (state.native_peak_bytes, state.moved_ns) = (peak_bytes, now_ns);
             state.has_outgrown_native =
                 peak_bytes > state.reserved.native_bytes && !self.task.is_given;
+            if state.is_share_of_handoff
+                && peak_bytes > self.read_forecasts(state).native_of_handoff_bytes
+            {
+                self.change_forecasts(state, |it| it.native.of_handoff_bytes = peak_bytes);
+            }
             let sure_bytes = peak_bytes - state.unconfirmed_native_bytes;
             self.update_native_forecast(state, |bytes| bytes.max(sure_bytes));
             self.teach_peak_age(state, sure_bytes, now_ns);
