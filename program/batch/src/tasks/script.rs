@@ -172,7 +172,8 @@ mod tests {
             "cat <<E\n$(false)\nE",
             "cat <<E | false | cat\nE",
             "echo $no_such_variable",
-            "cp /dev/null /missing/ && true",
+            "/bin/cp /dev/null /missing/ && true",
+            "mkdir -p d && false &> out && true",
             "for x in a b; do false > out && true; done",
             "true > out && false | cat >> out && true",
         ] {
@@ -225,6 +226,8 @@ mod tests {
             "false > /dev/null && echo n; false 2> out && echo n; echo y",
             "grep x /dev/null > out && echo n; echo y",
             "false > out && echo n || echo y",
+            "false && true > out && echo n; echo y",
+            "for x in false true; do $x > out && break; done; echo y",
             "false > out && echo n; [ $? = 1 ] && echo y",
             "if false > out && echo n; then exit 0; else echo y; exit 0; fi",
             "f() { false > out && echo n; echo y; }; f || exit 1",

@@ -37,7 +37,7 @@ pub(crate) enum PartKind {
     Pipeline,
     /// Such a pipeline in a function that is also called in a question.
     AskedPipeline,
-    /// Commands with `&&` between them, of which all but the last write files.
+    /// Commands with `&&` between them that end a list, and of which all but the last write files.
     Chain,
     /// A loop that writes into a pipeline, or ends a `<(...)`.
     WritingLoop,
@@ -139,7 +139,7 @@ impl<'a> Parser<'a> {
     }
 
     fn and_or(&mut self) -> Parsed {
-        let (start, mut is_after_or, mut is_chain) = (self.start, false, true);
+        let (start, mut is_after_or, mut chain) = (self.start, false, None);
         loop {
             let own_start = self.start;
             self.pipeline()?;
@@ -147,12 +147,17 @@ impl<'a> Parser<'a> {
                 self.note_question(start..own_start);
             }
             if !matches!(self.token, Token::And | Token::Or) {
-                if is_chain && own_start > start {
+                // What leaves a loop or a function after a success expects failures too.
+                let leaves = words(&self.text[own_start..self.end])
+                    .any(|it| matches!(it, b"break" | b"continue" | b"return" | b"exit"));
+                if let Some(start) = chain.filter(|_| !leaves) {
                     self.add(PartKind::Chain, start..self.end);
                 }
                 return Ok(());
             }
-            is_chain &= self.token == Token::And && self.writes_files(own_start..self.end);
+            let is_step =
+                self.token == Token::And && !is_after_or && self.writes_files(own_start..self.end);
+            chain = chain.or(Some(own_start)).filter(|_| is_step);
             if is_test(&self.text[own_start..self.end]) {
                 self.note_question(own_start..self.end);
             }
@@ -363,12 +368,14 @@ impl<'a> Parser<'a> {
     /// ask something.
     fn writes_files(&self, span: Range<usize>) -> bool {
         let commands = &self.text[span.clone()];
-        let is_copy =
-            words(commands).next().is_some_and(|it| matches!(it, b"cp" | b"mv" | b"rsync"));
-        let asks = commands.starts_with(b"!")
-            || is_test(commands)
-            || words(commands)
-                .any(|it| matches!(it, b"cmp" | b"diff" | b"grep" | b"rg" | b"zgrep"));
+        let mut names = words(commands).filter_map(|word| word.rsplit(|it| *it == b'/').next());
+        let is_copy = names.next().is_some_and(|it| matches!(it, b"cp" | b"mv" | b"rsync"));
+        let is_asking = |word: &[u8]| {
+            word.ends_with(b"grep")
+                || matches!(word, b"cmp" | b"diff" | b"rg" | b"command" | b"which")
+        };
+        let asks =
+            commands.starts_with(b"!") || is_test(commands) || words(commands).any(is_asking);
         (is_copy || self.last_write.is_some_and(|at| span.contains(&at))) && !asks
     }
 

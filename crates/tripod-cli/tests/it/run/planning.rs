@@ -49,6 +49,18 @@ fn outputs_that_may_be_stale_are_not_adopted() {
 }
 
 #[test]
+fn nor_is_half_a_result_or_one_behind_absent_temporary_files() {
+    let script = r#"
+        task a 'echo half > a; false' 'outputs = "a"' 'incremental = true'
+        t; t --adopt; said 'its last attempt has not succeeded'; rm tasks.toml
+        echo old > all; touch -d yesterday all; printf 'sample\nA\n' > s.csv
+        task p 'touch $sample.o' "$SHEET" 'outputs = "${sample}.o"' 'temporary = true'
+        task g 'cat "$@" > all' 'after = "p"' 'outputs = "all"'
+        rm -r .tripod; t --adopt; said 's.csv is newer than its outputs'"#;
+    check(script, "exit 1\n");
+}
+
+#[test]
 fn permissions_and_the_name_of_the_task_file_do_not_count() {
     let script = format!(
         "{CHAIN}

@@ -138,7 +138,9 @@ impl Claim {
     fn clear(&self) -> io::Result<()> {
         let (spec, records, key) = (self.task.spec(), &self.task.graph.records, self.task.key());
         let mut old = records.read(&key).unwrap_or_default();
-        if old.v > 0 && !old.is_void {
+        // What an incremental task leaves half done must not look like a result to adopt.
+        if (old.v > 0 || spec.is_incremental) && !old.is_void {
+            (old.task, old.file) = (spec.name.clone(), Some(records.file()));
             // Earlier releases must not take the record for a valid one.
             (old.v, old.is_void) = (super::record::VERSION, true);
             self.task.warn(records.write(&key, &old).or_else(|_| records.remove(&key)));

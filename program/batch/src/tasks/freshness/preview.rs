@@ -132,7 +132,8 @@ impl TrackedTask {
             return Some(changes[0].to_string());
         }
         let RunFiles { sheets, dotenv_files, .. } = &self.graph.read_by_run;
-        let others = sheets.iter().filter(|_| self.spec().has_matrix).chain(dotenv_files);
+        let has_matrix = self.spec().has_matrix || self.upstream().any(|it| it.spec.has_matrix);
+        let others = sheets.iter().filter(|_| has_matrix).chain(dotenv_files);
         let input = scan.input_after_outputs(self.upstream(), others)?;
         Some(format!("{} is newer than its outputs", one_line(input)))
     }

@@ -284,7 +284,9 @@ fn unescaped(wanted: u8, text: &[u8]) -> Option<usize> {
 
 /// Whether a redirection sends standard output into a file.
 fn is_into_file(redirection: &[u8]) -> bool {
-    let operator = redirection.strip_prefix(b"1").unwrap_or(redirection);
+    let operator = match redirection {
+        [b'1' | b'&', operator @ ..] | operator => operator,
+    };
     let Some(rest) = operator.strip_prefix(b">") else { return false };
     let target = rest.strip_prefix(b">").unwrap_or(rest).trim_ascii();
     !(target.starts_with(b"&") || target.starts_with(b"/dev/"))
