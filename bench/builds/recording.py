@@ -32,25 +32,48 @@ class Recording(NamedTuple):
     def repeated(self, copies: int) -> list[Job]:
         """The jobs of several copies of the project, which do not wait for each other."""
         firsts = [copy * len(self.jobs) for copy in range(copies)]
-        return [job._replace(after=[first + number for number in job.after]) for first in firsts for job in self.jobs]
+        return [
+            job._replace(after=[first + number for number in job.after])
+            for first in firsts
+            for job in self.jobs
+        ]
 
     def save(self, path: Path) -> None:
-        path.write_text(json.dumps(self._asdict() | {"jobs": [job._asdict() for job in self.jobs]}))
+        path.write_text(
+            json.dumps(self._asdict() | {"jobs": [job._asdict() for job in self.jobs]})
+        )
 
 
 def load(path: Path) -> Recording:
     saved = json.loads(path.read_text())
-    return Recording(saved["cpu_seconds"], saved["products"], [Job(**job) for job in saved["jobs"]])
+    return Recording(
+        saved["cpu_seconds"], saved["products"], [Job(**job) for job in saved["jobs"]]
+    )
 
 
 def jobs_among(processes: list[Process]) -> list[Job]:
-    large = [process for process in processes if max(process.curve.values()) >= SMALLEST_JOB_BYTES]
+    large = [
+        process
+        for process in processes
+        if max(process.curve.values()) >= SMALLEST_JOB_BYTES
+    ]
     jobs: list[Job] = []
     recipes: list[Process] = []
     for process in large:
         if recipe := process.recipe():
-            after = [number for number, earlier in enumerate(recipes) if waits(process.program, recipe, earlier)]
-            jobs.append(Job(process.program, after, list(process.curve), list(process.curve.values())))
+            after = [
+                number
+                for number, earlier in enumerate(recipes)
+                if waits(process.program, recipe, earlier)
+            ]
+            jobs.append(
+                Job(
+                    process.program,
+                    after,
+                    list(process.curve),
+                    list(process.curve.values()),
+                )
+            )
             recipes.append(recipe)
     return jobs
 
@@ -63,5 +86,11 @@ def waits(program: str, recipe: Process, earlier: Process) -> bool:
     """
     if recipe.program != "rustc":
         return recipe is earlier or program in LINKERS
-    suffixes = [word.partition("=")[2] for word in earlier.arguments if word.startswith("extra-filename=")]
-    return recipe.folder == earlier.folder or any(suffix in word for suffix in suffixes for word in recipe.arguments)
+    suffixes = [
+        word.partition("=")[2]
+        for word in earlier.arguments
+        if word.startswith("extra-filename=")
+    ]
+    return recipe.folder == earlier.folder or any(
+        suffix in word for suffix in suffixes for word in recipe.arguments
+    )

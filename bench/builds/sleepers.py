@@ -36,7 +36,10 @@ def steps(job: Job, speed: float) -> Iterator[str]:
 def checkout(folder: Path, jobs: list[Job], speed: float) -> Path:
     shutil.rmtree(folder, ignore_errors=True)
     (folder / "bin").mkdir(parents=True)
-    subprocess.run(["cc", "-O1", "-o", folder / "sleeper", Path(__file__).with_name("sleeper.c")], check=True)
+    subprocess.run(
+        ["cc", "-O1", "-o", folder / "sleeper", Path(__file__).with_name("sleeper.c")],
+        check=True,
+    )
     for program in {job.program for job in jobs}:
         shutil.copy(folder / "sleeper", folder / "bin" / program)
     rules = [f"all: {' '.join(products(jobs))}\n"]

@@ -27,7 +27,9 @@ PROCESSORS = len(os.sched_getaffinity(0))
 def record(cache: Cache, project: Project, options: Namespace) -> bool:
     """Builds with -j 1 and no limit, and saves the hashes of the products and each job's memory curve."""
     watcher = Watcher()
-    run = Runner(cache, real_build(cache, project, "record"), options.timeout).run("alone", 1, watch=watcher.sample)
+    run = Runner(cache, real_build(cache, project, "record"), options.timeout).run(
+        "alone", 1, watch=watcher.sample
+    )
     recording = Recording(run.cpu_seconds, run.products, jobs_among(watcher.seen))
     if run.failure or not recording.products or not recording.jobs:
         print(f"{project.name}: FAILED: {run.failure or 'no products or no jobs'}")
@@ -35,15 +37,25 @@ def record(cache: Cache, project: Project, options: Namespace) -> bool:
     recording.save(cache.recording(project))
     peaks = [max(job.anonymous_bytes) >> 20 for job in recording.jobs]
     sizes = f"median {statistics.median(peaks):.0f} MiB, largest {max(peaks)} MiB ({recording.largest().program})"
-    print(f"{project.name}: {len(peaks)} jobs, {sizes}, {run.cpu_seconds:.0f} CPU s, {len(run.products)} products", flush=True)
+    print(
+        f"{project.name}: {len(peaks)} jobs, {sizes}, {run.cpu_seconds:.0f} CPU s, {len(run.products)} products",
+        flush=True,
+    )
     return True
 
 
 def tight(cache: Cache, project: Project, options: Namespace) -> bool:
     """Builds in twice the memory of the largest job: with the best fixed -j, and twice under Tripod."""
     recording = recorded(cache, project)
-    runner = Runner(cache, real_build(cache, project, "tight"), options.timeout, limit_bytes(recording))
-    table = Table(f"{project.name} in {limit_bytes(recording) >> 20} MiB", recording.products)
+    runner = Runner(
+        cache,
+        real_build(cache, project, "tight"),
+        options.timeout,
+        limit_bytes(recording),
+    )
+    table = Table(
+        f"{project.name} in {limit_bytes(recording) >> 20} MiB", recording.products
+    )
     return against_fixed(runner, table, PROCESSORS, options)
 
 
@@ -51,14 +63,25 @@ def replay(cache: Cache, project: Project, options: Namespace) -> bool:
     """Stands for a large machine: sleepers take the memory of the recorded jobs, so that processors are not scarce."""
     recording = recorded(cache, project)
     jobs = recording.repeated(math.ceil(JOBS_MIN / len(recording.jobs)))
-    checkout = partial(sleepers.checkout, cache.path("replay", project.name), jobs, options.speed)
-    build = Build(f"{project.name}.replay", checkout, sleepers.COMMAND, sleepers.PRODUCTS)
+    checkout = partial(
+        sleepers.checkout, cache.path("replay", project.name), jobs, options.speed
+    )
+    build = Build(
+        f"{project.name}.replay", checkout, sleepers.COMMAND, sleepers.PRODUCTS
+    )
     held = []
     for factor in options.factors:
         limit = limit_bytes(recording, factor)
         title = f"{project.name} as {len(jobs)} sleepers, in {factor} times its largest job ({limit >> 20} MiB)"
         table = Table(title, sleepers.products(jobs))
-        held.append(against_fixed(Runner(cache, build, options.timeout, limit), table, max(options.slots), options))
+        held.append(
+            against_fixed(
+                Runner(cache, build, options.timeout, limit),
+                table,
+                max(options.slots),
+                options,
+            )
+        )
     return all(held)
 
 
@@ -71,34 +94,66 @@ def roomy(cache: Cache, project: Project, options: Namespace) -> bool:
         with fresh_share(options.binary) as share:
             sides = [("alone", None), ("tripod", share)]
             for number in range(1, options.rounds + 1):
-                runs = {name: runner.run(f"{name}-{number}", slots, side) for name, side in sides}
+                runs = {
+                    name: runner.run(f"{name}-{number}", slots, side)
+                    for name, side in sides
+                }
                 table.add(runs["alone"])
                 table.add(runs["tripod"], runs["alone"])
                 if not table.holds:
                     return False
                 ratios.append(runs["tripod"].seconds / runs["alone"].seconds)
                 sides.reverse()
-        print(f"  median ratio with -j {slots}: {statistics.median(ratios):.3f}", flush=True)
+        print(
+            f"  median ratio with -j {slots}: {statistics.median(ratios):.3f}",
+            flush=True,
+        )
     return True
 
 
-def against_fixed(runner: Runner, table: Table, most_slots: int, options: Namespace) -> bool:
-    """In each round, builds with the best fixed -j, and then twice under a Tripod that has learned nothing."""
+def against_fixed(
+    runner: Runner, table: Table, most_slots: int, options: Namespace
+) -> bool:
+    """In each round, builds with the best fixed -j, and then under Tripod: first, again, in another folder, and anew with --rerun."""
     best_slots = None if options.no_baseline else best_fixed(runner, table, most_slots)
     ratios: dict[str, list[float]] = defaultdict(list)
     for _ in range(options.rounds):
         baseline = None
         # A -j that has survived by luck may meet a kill in a later round, which then gives no ratio.
-        if best_slots and table.add(run := runner.run("fixed", best_slots), may_be_killed=True):
+        if best_slots and table.add(
+            run := runner.run("fixed", best_slots), may_be_killed=True
+        ):
             baseline = run
         for slots in options.slots:
-            with fresh_share(options.binary) as share:
-                for name in ("tripod-first", "tripod-second"):
-                    if table.add(run := runner.run(name, slots, share), baseline) and baseline:
+            with (
+                fresh_share(options.binary) as share,
+                fresh_share(options.binary) as other,
+            ):
+                sides = [
+                    ("tripod-first", runner, share),
+                    ("tripod-second", runner, share),
+                ]
+                # A configured project has its path in its files.
+                sides += (
+                    [("tripod-moved", runner.moved(), share)]
+                    if runner.build.command == sleepers.COMMAND
+                    else []
+                )
+                sides += [
+                    ("tripod-rerun", runner, other._replace(options=("--rerun",)))
+                ]
+                for name, side, tripod in sides:
+                    if (
+                        table.add(run := side.run(name, slots, tripod), baseline)
+                        and baseline
+                    ):
                         ratios[run.label].append(run.seconds / baseline.seconds)
     for label, each in ratios.items():
         spread = f"{min(each):.2f} to {max(each):.2f} in {len(each)} rounds"
-        print(f"  {label} / fixed -j {best_slots}: {statistics.median(each):.2f} ({spread})", flush=True)
+        print(
+            f"  {label} / fixed -j {best_slots}: {statistics.median(each):.2f} ({spread})",
+            flush=True,
+        )
     return table.holds
 
 
@@ -122,7 +177,12 @@ def fresh_share(binary: Path) -> Iterator[Share]:
 
 
 def real_build(cache: Cache, project: Project, step: str) -> Build:
-    return Build(f"{project.name}.{step}", partial(cache.checkout, project), project.command, project.products)
+    return Build(
+        f"{project.name}.{step}",
+        partial(cache.checkout, project),
+        project.command,
+        project.products,
+    )
 
 
 def recorded(cache: Cache, project: Project) -> Recording:

@@ -9,7 +9,9 @@ from typing import NamedTuple
 WORKERS = 6
 TESTS = 12
 TEST_MIB = 160  # A test grows to this in one second, and holds it for another.
-TIMEOUT_SECONDS = 6  # Enough for a test on a busy machine, but not for one that waits for two others.
+TIMEOUT_SECONDS = (
+    6  # Enough for a test on a busy machine, but not for one that waits for two others.
+)
 
 
 class Suite(NamedTuple):
@@ -19,7 +21,9 @@ class Suite(NamedTuple):
     command: str  # Runs without a shell, so that Tripod sees the runner.
     prepare: str = ""  # For bash. Runs once among the files, and is not timed.
     must_finish: bool = False  # Even in the tight container.
-    advice: str = ""  # The option for fewer workers, which the message of a kill must name.
+    advice: str = (
+        ""  # The option for fewer workers, which the message of a kill must name.
+    )
 
 
 # For bash. Each fills the current folder, and leaves its programs in bin.
@@ -141,9 +145,20 @@ def manifest(name: str, rest: str) -> str:
 
 
 def nextest() -> Suite:
-    tests = "".join(f"#[test]\nfn holds_{number}() {{ hold() }}\n" for number in range(TESTS))
-    files = {"Cargo.toml": manifest("suite", "[workspace]"), "src/lib.rs": f"#![cfg(test)]\n{RUST_HOLD}{tests}"}
-    return Suite("nextest", "nextest", files | NEXTEST_CONFIG, NEXTEST, prepare="cargo test --offline --no-run")
+    tests = "".join(
+        f"#[test]\nfn holds_{number}() {{ hold() }}\n" for number in range(TESTS)
+    )
+    files = {
+        "Cargo.toml": manifest("suite", "[workspace]"),
+        "src/lib.rs": f"#![cfg(test)]\n{RUST_HOLD}{tests}",
+    }
+    return Suite(
+        "nextest",
+        "nextest",
+        files | NEXTEST_CONFIG,
+        NEXTEST,
+        prepare="cargo test --offline --no-run",
+    )
 
 
 def nextest_compile() -> Suite:
@@ -155,52 +170,124 @@ def nextest_compile() -> Suite:
         "large/src/lib.rs": RUST_HOLD + macro,
     }
     for part in PARTS:
-        files[f"{part}/Cargo.toml"] = manifest(part, '[dependencies]\nlarge = { path = "../large" }')
+        files[f"{part}/Cargo.toml"] = manifest(
+            part, '[dependencies]\nlarge = { path = "../large" }'
+        )
         files[f"{part}/src/lib.rs"] = "large::large! { #[test] fn passes() {} }\n"
-    return Suite("nextest-compile", "nextest", files | NEXTEST_CONFIG, NEXTEST, must_finish=True)
+    return Suite(
+        "nextest-compile", "nextest", files | NEXTEST_CONFIG, NEXTEST, must_finish=True
+    )
 
 
 def ctest(name: str, has_timeout: bool) -> Suite:
-    lines = ["cmake_minimum_required(VERSION 3.20)", "project(suite C)", "enable_testing()", "add_executable(unit_test unit_test.c)"]
+    lines = [
+        "cmake_minimum_required(VERSION 3.20)",
+        "project(suite C)",
+        "enable_testing()",
+        "add_executable(unit_test unit_test.c)",
+    ]
     for number in range(TESTS):
         lines.append(f"add_test(NAME holds_{number} COMMAND unit_test {number})")
         if has_timeout:
-            lines.append(f"set_tests_properties(holds_{number} PROPERTIES TIMEOUT {TIMEOUT_SECONDS})")
+            lines.append(
+                f"set_tests_properties(holds_{number} PROPERTIES TIMEOUT {TIMEOUT_SECONDS})"
+            )
     files = {"CMakeLists.txt": "\n".join(lines), "unit_test.c": C_TEST}
     command = f"ctest --test-dir out -j {WORKERS}"
-    return Suite(name, "ctest", files, command, prepare="cmake -B out; cmake --build out", must_finish=not has_timeout)
+    return Suite(
+        name,
+        "ctest",
+        files,
+        command,
+        prepare="cmake -B out; cmake --build out",
+        must_finish=not has_timeout,
+    )
 
 
 def jest(name: str, keeps_memory: bool) -> Suite:
-    settings = {"testTimeout": TIMEOUT_SECONDS * 1000, "transform": {}, "cacheDirectory": "<rootDir>/cache", "watchman": False}
-    files = {f"holds{number}.test.js": JEST_TEST + ("" if keeps_memory else JEST_RELEASE) for number in range(TESTS)}
+    settings = {
+        "testTimeout": TIMEOUT_SECONDS * 1000,
+        "transform": {},
+        "cacheDirectory": "<rootDir>/cache",
+        "watchman": False,
+    }
+    files = {
+        f"holds{number}.test.js": JEST_TEST + ("" if keeps_memory else JEST_RELEASE)
+        for number in range(TESTS)
+    }
     files["package.json"] = json.dumps({"jest": settings})
-    return Suite(name, "node", files, f"jest --maxWorkers={WORKERS}", advice="--maxWorkers" if keeps_memory else "")
+    return Suite(
+        name,
+        "node",
+        files,
+        f"jest --maxWorkers={WORKERS}",
+        advice="--maxWorkers" if keeps_memory else "",
+    )
 
 
 def pytest(name: str, keeps_memory: bool) -> Suite:
     files = {
         "pytest.ini": f"[pytest]\ntimeout = {TIMEOUT_SECONDS}\n",
-        "test_memory.py": PYTHON_TEST.replace("@SCOPE@", "session" if keeps_memory else "function"),
+        "test_memory.py": PYTHON_TEST.replace(
+            "@SCOPE@", "session" if keeps_memory else "function"
+        ),
     }
-    return Suite(name, "pytest", files, f"pytest -n {WORKERS} --tb=line", advice="-n" if keeps_memory else "")
+    return Suite(
+        name,
+        "pytest",
+        files,
+        f"pytest -n {WORKERS} --tb=line",
+        advice="-n" if keeps_memory else "",
+    )
 
 
 def tsc_monorepo() -> Suite:
     """Most of the memory goes into checking the declarations of the DOM."""
-    files = {"package.json": '{"private": true}', "pnpm-workspace.yaml": "packages: ['part*']\n", ".npmrc": "update-notifier=false\n"}
+    files = {
+        "package.json": '{"private": true}',
+        "pnpm-workspace.yaml": "packages: ['part*']\n",
+        ".npmrc": "update-notifier=false\n",
+    }
     for part in PARTS:
-        files[f"{part}/package.json"] = json.dumps({"name": part, "scripts": {"build": "tsc"}})
-        files[f"{part}/tsconfig.json"] = json.dumps({"compilerOptions": {"strict": True, "lib": ["es2020", "dom"], "types": []}})
+        files[f"{part}/package.json"] = json.dumps(
+            {"name": part, "scripts": {"build": "tsc"}}
+        )
+        files[f"{part}/tsconfig.json"] = json.dumps(
+            {"compilerOptions": {"strict": True, "lib": ["es2020", "dom"], "types": []}}
+        )
         files[f"{part}/index.ts"] = "export const title: string = document.title;\n"
-    return Suite("tsc-monorepo", "node", files, f"pnpm --recursive --workspace-concurrency={WORKERS} run build", must_finish=True)
+    return Suite(
+        "tsc-monorepo",
+        "node",
+        files,
+        f"pnpm --recursive --workspace-concurrency={WORKERS} run build",
+        must_finish=True,
+    )
 
 
 def run_clang_tidy() -> Suite:
-    files = {f"{part}.cpp": "#include <bits/stdc++.h>\nint main() {}\n" for part in PARTS}
-    commands = [{"directory": "@FOLDER@", "file": name, "command": f"/usr/bin/c++ -std=c++20 -c {name}"} for name in files]
-    files |= {"compile_commands.json": json.dumps(commands), ".clang-tidy": "Checks: '-*,misc-unused-alias-decls'\n"}
-    return Suite("run-clang-tidy", "clang-tidy", files, f"run-clang-tidy -clang-tidy-binary clang-tidy -p . -j {WORKERS}", must_finish=True)
+    files = {
+        f"{part}.cpp": "#include <bits/stdc++.h>\nint main() {}\n" for part in PARTS
+    }
+    commands = [
+        {
+            "directory": "@FOLDER@",
+            "file": name,
+            "command": f"/usr/bin/c++ -std=c++20 -c {name}",
+        }
+        for name in files
+    ]
+    files |= {
+        "compile_commands.json": json.dumps(commands),
+        ".clang-tidy": "Checks: '-*,misc-unused-alias-decls'\n",
+    }
+    return Suite(
+        "run-clang-tidy",
+        "clang-tidy",
+        files,
+        f"run-clang-tidy -clang-tidy-binary clang-tidy -p . -j {WORKERS}",
+        must_finish=True,
+    )
 
 
 SUITES = [

@@ -49,10 +49,20 @@ def usages(pids: list[int]) -> Iterator[tuple[int, Usage]]:
     """Leaves out Tripod, whose watching is not progress."""
     for pid in pids:
         with suppress(FileNotFoundError, ProcessLookupError):
-            program, _, rest = Path(f"/proc/{pid}/stat").read_text().partition("(")[2].rpartition(")")
-            resident, shared = map(int, Path(f"/proc/{pid}/statm").read_text().split()[1:3])
+            program, _, rest = (
+                Path(f"/proc/{pid}/stat").read_text().partition("(")[2].rpartition(")")
+            )
+            resident, shared = map(
+                int, Path(f"/proc/{pid}/statm").read_text().split()[1:3]
+            )
             if not program.startswith("tripod"):
-                yield pid, Usage(sum(map(int, rest.split()[11:13])) / TICKS_PER_SECOND, (resident - shared) * PAGE_BYTES)
+                yield (
+                    pid,
+                    Usage(
+                        sum(map(int, rest.split()[11:13])) / TICKS_PER_SECOND,
+                        (resident - shared) * PAGE_BYTES,
+                    ),
+                )
 
 
 class Progress:
@@ -66,12 +76,17 @@ class Progress:
 
     def sample(self, pids: list[int]) -> None:
         now, current = time.monotonic(), dict(usages(pids))
-        self.largest_bytes = max([self.largest_bytes, *(usage.anonymous_bytes for usage in current.values())])
+        self.largest_bytes = max(
+            [self.largest_bytes, *(usage.anonymous_bytes for usage in current.values())]
+        )
         if now - self.window_began < WINDOW_SECONDS:
             return
         for pid, usage in current.items():
             before = self.before.get(pid, Usage(0, 0))
-            if usage.cpu_seconds - before.cpu_seconds >= WORK_SECONDS or usage.anonymous_bytes - before.anonymous_bytes >= WORK_BYTES:
+            if (
+                usage.cpu_seconds - before.cpu_seconds >= WORK_SECONDS
+                or usage.anonymous_bytes - before.anonymous_bytes >= WORK_BYTES
+            ):
                 self.worked = now
         self.still_seconds = max(self.still_seconds, now - self.worked)
         self.before, self.window_began = current, now
@@ -95,12 +110,20 @@ class Bench:
 
     def __init__(self, cache: Cache, suite: Suite, timeout_seconds: float) -> None:
         self.cache, self.suite, self.timeout_seconds = cache, suite, timeout_seconds
-        tools = cache.path("runners", f"{suite.tools}-{digest(TOOLS[suite.tools].encode())}")
+        tools = cache.path(
+            "runners", f"{suite.tools}-{digest(TOOLS[suite.tools].encode())}"
+        )
         if not (tools / "installed").exists():
             cache.prepare(tools, TOOLS[suite.tools] + "\ntouch installed")
-        self.variables = cache.variables | {"PATH": f"{tools}/bin:{cache.variables['PATH']}"}
-        self.folder = cache.path("suites", suite.name)  # Always the same, since the prepared files contain it.
-        self.source = cache.path("sources", f"suite-{suite.name}-{digest(repr((suite, tools)).encode())}")
+        self.variables = cache.variables | {
+            "PATH": f"{tools}/bin:{cache.variables['PATH']}"
+        }
+        self.folder = cache.path(
+            "suites", suite.name
+        )  # Always the same, since the prepared files contain it.
+        self.source = cache.path(
+            "sources", f"suite-{suite.name}-{digest(repr((suite, tools)).encode())}"
+        )
         if not self.source.exists():
             lines = [f"PATH={shlex.quote(self.variables['PATH'])}"]
             for name, content in suite.files.items():
@@ -109,35 +132,79 @@ class Bench:
             cache.prepare(self.folder, "\n".join([*lines, suite.prepare]))
             self.folder.rename(self.source)
 
-    def run(self, container: str, limit_bytes: int | None, binary: Path | None = None) -> Outcome:
+    def run(
+        self, container: str, limit_bytes: int | None, binary: Path | None = None
+    ) -> Outcome:
         shutil.rmtree(self.folder, ignore_errors=True)
         shutil.copytree(self.source, self.folder, symlinks=True)
-        log = self.cache.path("logs", f"{self.suite.name}.{container}.{'share' if binary else 'alone'}.log")
+        log = self.cache.path(
+            "logs",
+            f"{self.suite.name}.{container}.{'share' if binary else 'alone'}.log",
+        )
         words, variables = shlex.split(self.suite.command), self.variables
-        with tempfile.TemporaryDirectory() as home, log.open("w") as file, control_group(limit_bytes) as group:
+        with (
+            tempfile.TemporaryDirectory() as home,
+            log.open("w") as file,
+            control_group(limit_bytes) as group,
+        ):
             if binary:
                 words = [str(binary), "--", *words]
-                variables = variables | Share(binary, Path(home)).variables(WORKERS) | {"TRIPOD_LOG": "debug"}
+                variables = (
+                    variables
+                    | Share(binary, Path(home)).variables(WORKERS)
+                    | {"TRIPOD_LOG": "debug"}
+                )
             began, progress, peak_bytes = time.monotonic(), Progress(), 0
             child = subprocess.Popen(
-                group.entry + words, cwd=self.folder, env=variables, stdin=subprocess.DEVNULL, stdout=file, stderr=file, process_group=0
+                group.entry + words,
+                cwd=self.folder,
+                env=variables,
+                stdin=subprocess.DEVNULL,
+                stdout=file,
+                stderr=file,
+                process_group=0,
             )
-            while child.poll() is None and time.monotonic() - began < self.timeout_seconds and progress.still_seconds < GIVE_UP_SECONDS:
+            while (
+                child.poll() is None
+                and time.monotonic() - began < self.timeout_seconds
+                and progress.still_seconds < GIVE_UP_SECONDS
+            ):
                 peak_bytes = max(peak_bytes, group.anonymous_bytes())
                 progress.sample(group.processes())
                 time.sleep(SAMPLE_SECONDS)
-            code, seconds, kills = child.poll(), time.monotonic() - began, group.kernel_kills()
+            code, seconds, kills = (
+                child.poll(),
+                time.monotonic() - began,
+                group.kernel_kills(),
+            )
         child.wait()
         if code is not None and code < 0:
             code = 128 - code  # As a shell reports a signal.
-        messages = re.findall(r"\btripod(?:[ -]share)?: .*", log.read_text(errors="replace"))
-        return Outcome(code, seconds, progress.still_seconds, kills, peak_bytes, progress.largest_bytes, messages)
+        messages = re.findall(
+            r"\btripod(?:[ -]share)?: .*", log.read_text(errors="replace")
+        )
+        return Outcome(
+            code,
+            seconds,
+            progress.still_seconds,
+            kills,
+            peak_bytes,
+            progress.largest_bytes,
+            messages,
+        )
 
 
-def faults(suite: Suite, container: str, alone: Outcome, shared: Outcome) -> Iterator[str]:
+def faults(
+    suite: Suite, container: str, alone: Outcome, shared: Outcome
+) -> Iterator[str]:
     if container != "tight" and alone.code != 0:
         yield "fails alone, so the case shows nothing"
-    if container == "tight" and suite.must_finish and alone.code == 0 and not alone.kernel_kills:
+    if (
+        container == "tight"
+        and suite.must_finish
+        and alone.code == 0
+        and not alone.kernel_kills
+    ):
         yield "fits alone, so the case shows nothing"
     if shared.code != 0 and alone.code == 0:
         yield "passes only alone"
@@ -147,14 +214,22 @@ def faults(suite: Suite, container: str, alone: Outcome, shared: Outcome) -> Ite
         yield "does not end"
     if shared.still_seconds > STILL_SECONDS_MAX:
         yield "stands still"
-    if suite.advice and shared.code == 137 and not any(f"`{suite.advice} " in message for message in shared.messages):
+    if (
+        suite.advice
+        and shared.code == 137
+        and not any(f"`{suite.advice} " in message for message in shared.messages)
+    ):
         yield f"does not name {suite.advice}"
 
 
 def compare(bench: Bench, binary: Path) -> Iterator[bool]:
     """Prints a row for each container, and yields whether the case holds."""
     roomy = bench.run("roomy", None)
-    limits = {"roomy": None, "snug": int(roomy.peak_bytes / SNUG_FILL), "tight": int(roomy.largest_bytes * TIGHT_FACTOR)}
+    limits = {
+        "roomy": None,
+        "snug": int(roomy.peak_bytes / SNUG_FILL),
+        "tight": int(roomy.largest_bytes * TIGHT_FACTOR),
+    }
     for container, limit_bytes in limits.items():
         alone = roomy if limit_bytes is None else bench.run(container, limit_bytes)
         shared = bench.run(container, limit_bytes, binary)
@@ -171,14 +246,29 @@ def compare(bench: Bench, binary: Path) -> Iterator[bool]:
 
 
 def parse() -> argparse.Namespace:
-    target = Path(os.environ.get("CARGO_TARGET_DIR") or Path(__file__).resolve().parents[2] / "target")
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", metavar="NAME", help="only suites with this in their name")
+    target = Path(
+        os.environ.get("CARGO_TARGET_DIR")
+        or Path(__file__).resolve().parents[2] / "target"
+    )
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "names", nargs="*", metavar="NAME", help="only suites with this in their name"
+    )
     parser.add_argument("--share", dest="binary", required=True, help="tripod-share")
-    parser.add_argument("--cache", type=Path, default=target / "bench-builds", metavar="DIR")
-    parser.add_argument("--timeout", type=float, default=120, metavar="SECONDS", help="for each run")
+    parser.add_argument(
+        "--cache", type=Path, default=target / "bench-builds", metavar="DIR"
+    )
+    parser.add_argument(
+        "--timeout", type=float, default=120, metavar="SECONDS", help="for each run"
+    )
     options = parser.parse_intermixed_args()
-    options.suites = [suite for suite in SUITES if any(name in suite.name for name in options.names or [""])]
+    options.suites = [
+        suite
+        for suite in SUITES
+        if any(name in suite.name for name in options.names or [""])
+    ]
     if not options.suites:
         parser.error(f"the suites are {', '.join(suite.name for suite in SUITES)}")
     if options.timeout <= 0:
@@ -192,10 +282,19 @@ def parse() -> argparse.Namespace:
 def main() -> int:
     options = parse()
     require_version_1()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # So that the suite and its group are removed.
+    signal.signal(
+        signal.SIGTERM, signal.default_int_handler
+    )  # So that the suite and its group are removed.
     cache = Cache(options.cache.resolve())
-    print(f"{'':22}{'MiB':>6}{'alone':>8}{'s':>6}{'tripod':>8}{'s':>6}{'still, s':>9}{'kernel kills':>14}", flush=True)
-    held = [holds for suite in options.suites for holds in compare(Bench(cache, suite, options.timeout), options.binary)]
+    print(
+        f"{'':22}{'MiB':>6}{'alone':>8}{'s':>6}{'tripod':>8}{'s':>6}{'still, s':>9}{'kernel kills':>14}",
+        flush=True,
+    )
+    held = [
+        holds
+        for suite in options.suites
+        for holds in compare(Bench(cache, suite, options.timeout), options.binary)
+    ]
     print(f"{sum(held)} of {len(held)} passed")
     print(f"the logs are in {cache.root / 'logs'}", file=sys.stderr)
     return 0 if all(held) else 1

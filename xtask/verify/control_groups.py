@@ -33,7 +33,9 @@ class Container:
     group: Path
 
     def limit(self, limit_bytes: int) -> None:
-        (self.group / ("memory.max" if IS_VERSION_2 else "memory.limit_in_bytes")).write_text(str(limit_bytes))
+        (
+            self.group / ("memory.max" if IS_VERSION_2 else "memory.limit_in_bytes")
+        ).write_text(str(limit_bytes))
 
     def kernel_kills(self) -> int:
         if IS_VERSION_2:
@@ -50,7 +52,12 @@ class Container:
 
     def unreclaimable_bytes(self) -> int:
         counters = self._counters("memory.stat")
-        return sum(counters[it] for it in (("anon", "shmem") if IS_VERSION_2 else ("total_rss", "total_shmem")))
+        return sum(
+            counters[it]
+            for it in (
+                ("anon", "shmem") if IS_VERSION_2 else ("total_rss", "total_shmem")
+            )
+        )
 
     def processes(self) -> list[int]:
         found: list[int] = []
@@ -61,13 +68,21 @@ class Container:
         return found
 
     def process_names(self) -> list[str]:
-        return sorted(name for it in self.processes() for name, _ in name_and_state(Path(f"/proc/{it}")))
+        return sorted(
+            name
+            for it in self.processes()
+            for name, _ in name_and_state(Path(f"/proc/{it}"))
+        )
 
     def wait_until_idle(self) -> None:
         """Lets work in the background finish: waits until no thread has run in ten samples, or for half a minute."""
         deadline = time.monotonic() + 30
         idle_samples = 0
-        while idle_samples < 10 and (processes := self.processes()) and time.monotonic() < deadline:
+        while (
+            idle_samples < 10
+            and (processes := self.processes())
+            and time.monotonic() < deadline
+        ):
             idle_samples = 0 if any(map(is_busy, processes)) else idle_samples + 1
             time.sleep(0.02)
 
@@ -95,7 +110,12 @@ class Container:
                 os.kill(process, number)
 
     def _counters(self, file: str) -> dict[str, int]:
-        return {name: int(value) for name, value in map(str.split, (self.group / file).read_text().splitlines())}
+        return {
+            name: int(value)
+            for name, value in map(
+                str.split, (self.group / file).read_text().splitlines()
+            )
+        }
 
 
 def name_and_state(thread: Path) -> Iterator[tuple[str, str]]:
@@ -108,7 +128,11 @@ def name_and_state(thread: Path) -> Iterator[tuple[str, str]]:
 def is_busy(process: int) -> bool:
     """Whether a thread runs or waits for the disk. A process that has just ended counts too, as it may have forked."""
     try:
-        return any(state in "RD" for it in Path(f"/proc/{process}/task").iterdir() for _, state in name_and_state(it))
+        return any(
+            state in "RD"
+            for it in Path(f"/proc/{process}/task").iterdir()
+            for _, state in name_and_state(it)
+        )
     except OSError:
         return True
 
@@ -118,10 +142,17 @@ def parent_group() -> Path | None:
     if chosen := os.environ.get("TRIPOD_GROUP"):
         return Path(chosen)
     with suppress(FileNotFoundError, KeyError):
-        paths = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
+        paths = dict(
+            line.split(":", 2)[1:]
+            for line in Path("/proc/self/cgroup").read_text().splitlines()
+        )
         own = Path(paths["" if IS_VERSION_2 else "memory"].lstrip("/"))
         if IS_VERSION_2:
-            groups = [MOUNT / it for it in (own, *own.parents) if "memory" in (MOUNT / it / "cgroup.subtree_control").read_text()]
+            groups = [
+                MOUNT / it
+                for it in (own, *own.parents)
+                if "memory" in (MOUNT / it / "cgroup.subtree_control").read_text()
+            ]
         else:
             groups = [MOUNT / "memory" / own]
         return next((it for it in groups if os.access(it, os.W_OK)), None)
@@ -132,7 +163,9 @@ def create_group() -> Path:
     """A group without swap, and so far without a limit."""
     parent = parent_group()
     if parent is None:
-        raise PermissionError("this user may not make a control group with a memory limit")
+        raise PermissionError(
+            "this user may not make a control group with a memory limit"
+        )
     group = parent / unique_name()
     group.mkdir()
     swap = group / ("memory.swap.max" if IS_VERSION_2 else "memory.swappiness")
@@ -142,11 +175,31 @@ def create_group() -> Path:
 
 
 @contextmanager
-def control_group(limit_bytes: int | None, user: str | None = None) -> Iterator[Container]:
+def control_group(
+    limit_bytes: int | None, user: str | None = None
+) -> Iterator[Container]:
     """Whatever is left in the group at the end is killed."""
-    as_user = ["setpriv", f"--reuid={user}", f"--regid={pwd.getpwnam(user).pw_gid}", "--clear-groups"] if user else []
+    as_user = (
+        [
+            "setpriv",
+            f"--reuid={user}",
+            f"--regid={pwd.getpwnam(user).pw_gid}",
+            "--clear-groups",
+        ]
+        if user
+        else []
+    )
     group = create_group()
-    container = Container(["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(group / "cgroup.procs"), *as_user], group)
+    container = Container(
+        [
+            "sh",
+            "-c",
+            'echo $$ >"$0" && exec "$@"',
+            str(group / "cgroup.procs"),
+            *as_user,
+        ],
+        group,
+    )
     try:
         if limit_bytes is not None:
             container.limit(limit_bytes)
@@ -165,9 +218,21 @@ def group_or_scope(limit_bytes: int, *scope_properties: str) -> Iterator[list[st
     name = f"{unique_name()}.scope"
     properties = [f"MemoryMax={limit_bytes}", "MemorySwapMax=0", *scope_properties]
     try:
-        yield ["systemd-run", "--quiet", "--user", "--scope", "--collect", f"--unit={name}", *(f"--property={it}" for it in properties)]
+        yield [
+            "systemd-run",
+            "--quiet",
+            "--user",
+            "--scope",
+            "--collect",
+            f"--unit={name}",
+            *(f"--property={it}" for it in properties),
+        ]
     finally:
-        subprocess.run(["systemctl", "--user", "kill", "--signal=KILL", name], capture_output=True, check=False)
+        subprocess.run(
+            ["systemctl", "--user", "kill", "--signal=KILL", name],
+            capture_output=True,
+            check=False,
+        )
 
 
 def require_version_1() -> None:
@@ -200,11 +265,27 @@ def report_skip(check: str, lack: str) -> None:
 
 
 @contextmanager
-def service(properties: list[str], limit_bytes: int, user: str | None) -> Iterator[Container]:
+def service(
+    properties: list[str], limit_bytes: int, user: str | None
+) -> Iterator[Container]:
     """A service of systemd. Its slice keeps the counters when the service has ended."""
     name = f"{unique_name()}.slice"
-    properties = [*properties, f"Slice={name}", f"MemoryMax={limit_bytes}", "MemorySwapMax=0", f"User={user or 'root'}"]
-    entry = ["systemd-run", "--quiet", "--wait", "--pipe", "--collect", "--same-dir", *(f"--property={it}" for it in properties)]
+    properties = [
+        *properties,
+        f"Slice={name}",
+        f"MemoryMax={limit_bytes}",
+        "MemorySwapMax=0",
+        f"User={user or 'root'}",
+    ]
+    entry = [
+        "systemd-run",
+        "--quiet",
+        "--wait",
+        "--pipe",
+        "--collect",
+        "--same-dir",
+        *(f"--property={it}" for it in properties),
+    ]
     container = Container(entry, MOUNT / name)
     subprocess.run(["systemctl", "start", name], check=True)
     try:
@@ -230,17 +311,25 @@ def unique_name() -> str:
 def group_of_this_module(word: str) -> Container:
     group = Path(word)
     if not group.name.startswith(NAME_PREFIX) or not (group / "cgroup.procs").exists():
-        raise argparse.ArgumentTypeError(f"{word} is not a group that `create` has made")
+        raise argparse.ArgumentTypeError(
+            f"{word} is not a group that `create` has made"
+        )
     return Container([], group)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     verbs = parser.add_subparsers(dest="verb", required=True)
-    verbs.add_parser("create", help="make a group without a limit, and print its folder")
+    verbs.add_parser(
+        "create", help="make a group without a limit, and print its folder"
+    )
     limit = verbs.add_parser("limit", help="set the memory limit of a group")
     kill = verbs.add_parser("kill", help="kill the processes of a group")
-    remove = verbs.add_parser("remove", help="kill the processes of a group, and remove it")
+    remove = verbs.add_parser(
+        "remove", help="kill the processes of a group, and remove it"
+    )
     for verb in limit, kill, remove:
         verb.add_argument("group", type=group_of_this_module)
     limit.add_argument("bytes", type=int)

@@ -118,20 +118,25 @@ pub const NEGLIGIBLE_BYTES: u64 = 16 * MIB;
 
 // The jobs of a build
 
-/// The most to which [`job_claim_bytes`] raises a claim: half of the machine's memory, which is 5/9
-/// of the budget.
-pub(crate) fn raised_job_claim_bytes_max(budget_bytes: u64) -> u64 {
-    budget_bytes / 9 * 5
+/// The size up to which any job of a build can finish: half of the memory. A little more than half
+/// of the budget is kept for it, since the budget ends where a kill begins, and pauses come late.
+pub(crate) fn safe_job_bytes(budget_bytes: u64) -> u64 {
+    budget_bytes / 15 * 8
 }
 
-/// The claim of a job, from the `claim_bytes` that earlier jobs suggest. A job cannot run again,
-/// and the small files of a project say little about its large ones. So a job may be `factor` times
-/// as large.
-pub(crate) fn job_claim_bytes(claim_bytes: u64, factor: u64, budget_bytes: u64) -> u64 {
-    claim_bytes
-        .saturating_mul(factor)
-        .min(raised_job_claim_bytes_max(budget_bytes))
-        .max(claim_bytes)
+/// What is kept for one job of a build that can run again. With a tenth, the kills cost more time
+/// than the room saves. With a fifth, builds that fit are slowed by a tenth.
+pub(crate) fn thin_margin_bytes(budget_bytes: u64) -> u64 {
+    budget_bytes / 20 * 3
+}
+
+/// A build runs again after at most this many kills. By then its margin is all of its room.
+pub const BUILD_RERUNS_MAX: u32 = 3;
+
+/// The likely peak of a job of an unknown program, whose largest job has had `peer_bytes` so far.
+/// With a lower guess, so many jobs begin that they fill their share half done.
+pub(crate) fn guessed_job_bytes(peer_bytes: u64, budget_bytes: u64) -> u64 {
+    (4 * peer_bytes).max(first_guess_bytes(budget_bytes) / 4)
 }
 
 /// How many times as much a job may need as in the last build. The job grows when a header file

@@ -170,7 +170,6 @@ impl CommandNeed {
             // and other commands depend on a service.
             may_pause: spec.terminal.is_none() && !self.is_service,
             may_rerun: self.may_rerun,
-            is_job: false,
             is_service: self.is_service,
             threads: self.threads,
             ready_commands: self.ready_commands,

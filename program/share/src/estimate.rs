@@ -87,6 +87,8 @@ pub(super) struct Estimate {
     /// with the next run.
     legacy_run: Option<LearnedRun>,
     expected: Expectation,
+    /// Whether nothing has run in the project, and nothing was forgotten there.
+    is_new_project: bool,
     /// Whether the last run of the same command has shown that its jobs do not fit together.
     pub(super) jobs_exceed_memory: bool,
 }
@@ -109,6 +111,7 @@ impl Estimate {
             .is_some_and(|run| run.jobs_exceed_memory);
         Self {
             expected: Expectation::of(&identity, &runs),
+            is_new_project: runs.iter().all(|run| run.identity.project != identity.project),
             jobs_exceed_memory,
             identity,
             file,
@@ -129,7 +132,7 @@ impl Estimate {
     }
 
     pub(super) fn job_peaks(&self) -> JobPeaks {
-        JobPeaks::new(self.file.clone(), self.identity.project)
+        JobPeaks::new(self.file.clone(), self.identity.project, self.is_new_project)
     }
 
     pub(super) fn need(&self) -> SizeSource {
@@ -254,7 +257,7 @@ pub(super) fn forget(words: &[OsString]) -> io::Result<usize> {
             .count();
         runs.push(mark);
     })?;
-    JobPeaks::new(Some(file), mark.identity.project).forget()?;
+    JobPeaks::new(Some(file), mark.identity.project, false).forget()?;
     Ok(count)
 }
 

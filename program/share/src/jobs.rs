@@ -95,6 +95,13 @@ impl Jobs {
         }
     }
 
+    /// The jobs of the command's next run, which knows all that this one has learned.
+    pub(crate) fn renewed(mut self) -> Self {
+        let mut jobs = Self::new(self.learned, self.pauses_early);
+        *jobs.accounts.peaks() = std::mem::take(self.accounts.peaks());
+        jobs
+    }
+
     /// Takes over the last measurement of `tree`. Jobs that end after the command `was_signalled`
     /// teach nothing.
     pub(crate) fn observe(&mut self, tree: &Tree, whole: Observation, was_signalled: bool) {
@@ -148,10 +155,13 @@ impl Jobs {
         else {
             return;
         };
-        let fingerprint = relative.program.fingerprint(|path| table::file_bytes(head, path));
+        let file_bytes = |path: &str| table::file_bytes(head, path);
+        let fingerprint = relative.program.fingerprint(file_bytes);
         let features = self.learned.features(&relative.program.name, fingerprint);
         let given_bytes = self.family.nested_call(head).and_then(|call| call.given_bytes);
         self.accounts.add(number, features, self.family.pausing(head), given_bytes);
+        self.learned.recognise(features, self.accounts.peaks());
+        self.accounts.set_input(number, relative.program.input_bytes(file_bytes));
         self.accounts[number].is_awaited = self.family.is_awaited_by_compiler(head);
         self.accounts[number].continues_recipe = self.family.continues_recipe(head, heads);
         let title = relative.program.title();
@@ -169,7 +179,7 @@ impl Jobs {
     }
 
     fn close(&mut self, number: u64, job: Job, is_complete: bool) {
-        let peak_bytes = self.accounts[number].peak_bytes;
+        let peak_bytes = self.accounts[number].peak_bytes();
         let need_bytes = match job.was_killed {
             true => Some(peak_bytes * tuning::RERUN_FACTOR),
             false => is_complete.then_some(peak_bytes),
@@ -264,6 +274,12 @@ impl Jobs {
 
     pub(crate) fn has_paused(&self) -> bool {
         self.paused().next().is_some()
+    }
+
+    /// Whether a paused job that may load a file was still running at the last measurement.
+    pub(crate) fn has_loader_to_stop(&self) -> bool {
+        let runs = |job: &Job| self.family.members(job.head).iter().any(|it| it.process.is_busy());
+        self.paused().any(|(number, job)| self.accounts[*number].may_load() && runs(job))
     }
 
     /// Whether a job or a build tool is stopped.

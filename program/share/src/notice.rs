@@ -255,6 +255,12 @@ impl Notices {
         self.warn("out_of_memory", json!({ "used_bytes": used_bytes, "job": job }), text);
     }
 
+    pub(super) fn restarted_build(&mut self, peak_bytes: u64) {
+        let text = "its jobs did not fit together, so the command runs again, with fewer at once";
+        self.warn("rerun", json!({ "used_bytes": peak_bytes }), text.to_owned());
+        (self.since, self.has_told) = (Instant::now(), false);
+    }
+
     pub(super) fn ended_stuck_build(&mut self, used_bytes: u64) {
         let text = "ended the rest of the build, which has stood still since that kill".to_owned();
         self.warn("out_of_memory", json!({ "used_bytes": used_bytes }), text);

@@ -33,6 +33,8 @@ pub(super) struct StartedCommand {
     pub(super) was_runaway: bool,
     /// Whether the kernel has killed one of the jobs.
     pub(super) has_lost_job: bool,
+    /// Whether either has happened while the command had several jobs.
+    pub(super) was_crowded: bool,
     /// Whether the last turn has found the command to be a runaway, which is about to take the
     /// machine's last memory.
     pub(super) seemed_runaway: bool,
@@ -45,6 +47,8 @@ pub(super) struct StartedCommand {
     /// Since when the ledger has paused the command.
     paused: Option<Instant>,
     guard: Option<PauseGuard>,
+    /// Whether the command is a build tool, whose guard stays ready.
+    is_build: bool,
     policy: Option<thread_priority::SchedulingPolicy>,
     /// Since when the user has suspended the command, as by Ctrl-Z.
     pub(super) suspended: Option<Instant>,
@@ -64,6 +68,7 @@ impl StartedCommand {
         jobs: Jobs,
         group: Option<CommandGroup>,
         jobserver: Option<Jobserver>,
+        guard: Option<PauseGuard>,
     ) -> Self {
         let now = Instant::now();
         Self {
@@ -73,6 +78,7 @@ impl StartedCommand {
             jobs,
             was_runaway: false,
             has_lost_job: false,
+            was_crowded: false,
             seemed_runaway: false,
             daemons: Daemons::default(),
             joint_peak_bytes: 0,
@@ -80,7 +86,8 @@ impl StartedCommand {
             terminal: JobTerminal::open(),
             started: now,
             paused: None,
-            guard: None,
+            is_build: guard.is_some(),
+            guard,
             policy: None,
             suspended: None,
             stopped_for: Duration::ZERO,
@@ -134,6 +141,7 @@ impl StartedCommand {
             self.kernel_kills.as_mut()?.explains(ExitStatus::Signal(SIGKILL), Instant::now());
         let job = has_killed.then(|| self.jobs.victim_of_kernel())??;
         self.has_lost_job = true;
+        self.was_crowded |= self.jobs.are_several();
         Some(job)
     }
 
@@ -203,8 +211,9 @@ impl StartedCommand {
             && self.tree.was_killed_for_memory().unwrap_or_else(&mut by_counter)
     }
 
-    /// Kills the command without its daemons, and waits until it has ended.
-    pub(super) fn kill(mut self) {
+    /// Kills the command without its daemons, and waits until it has ended. Returns its jobs, from
+    /// which its next run learns.
+    pub(super) fn kill(mut self) -> Jobs {
         self.jobs.end_tools(&mut self.tree);
         self.jobs.finish(false);
         // Give up after about five seconds, since a process in an uninterruptible sleep cannot be
@@ -216,6 +225,7 @@ impl StartedCommand {
             }
             std::thread::sleep(Duration::from_millis(1));
         }
+        self.jobs
     }
 
     /// Kills the command for good, and its daemons too if they have most of its memory.
@@ -254,7 +264,8 @@ impl StartedCommand {
     pub(super) fn resume(&mut self) -> Option<Duration> {
         if self.suspended.is_none() {
             self.tree.resume(Instant::now());
-            let may_hold = self.jobs.summary.budget_bytes.is_some() || self.jobs.holds_any();
+            let may_hold =
+                self.is_build || self.jobs.summary.budget_bytes.is_some() || self.jobs.holds_any();
             self.guard.take_if(|_| !may_hold && !self.tree.is_resuming());
         }
         let paused = self.paused.take()?.elapsed();

@@ -15,6 +15,7 @@ use tripod_machine::{cgroups, tuning};
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::groups::{group_of, own_group};
 use tripod_os::process::launch::ProgramStart;
+use tripod_os::process::pause_guard::PauseGuard;
 use tripod_os::process::reaper::{self, ChildEvent, ExitStatus};
 use tripod_os::process::rerun_input::RerunInput;
 use tripod_os::process::signal_queue::SignalQueue;
@@ -62,6 +63,10 @@ struct Watcher {
     shown: Instant,
     /// The size of the command when it was last killed to run again.
     killed_bytes: u64,
+    /// How often the command has run again because its jobs did not fit together.
+    build_kills: u32,
+    /// The jobs of the last run, while the command waits to run again.
+    earlier_jobs: Option<Jobs>,
     input: RerunInput,
 }
 
@@ -108,6 +113,8 @@ pub(super) fn run(
         renewed: Instant::now(),
         shown: Instant::now(),
         killed_bytes: 0,
+        build_kills: 0,
+        earlier_jobs: None,
     };
     let status = watcher.start().unwrap_or_else(|| watcher.watch());
     watcher.finish(status);
@@ -117,7 +124,7 @@ impl Watcher {
     /// Starts the command. Returns an exit status if it cannot be started.
     fn start(&mut self) -> Option<ExitStatus> {
         self.invocation.notices.clear();
-        if self.killed_bytes > 0 && !self.input.rewind() {
+        if self.earlier_jobs.is_some() && !self.input.rewind() {
             self.invocation.notices.lost_input(self.killed_bytes);
             return Some(ExitStatus::Signal(tripod_os::signal::SIGKILL));
         }
@@ -138,6 +145,11 @@ impl Watcher {
             name: self.invocation.environment.name.as_deref(),
             variables,
         };
+        let may_burst = self.invocation.may_pause_jobs
+            && entry.budget_bytes > 0
+            && jobs::is_build_tool(&words[0]);
+        // Starting a guard takes so long on a busy machine that the first pause would come late.
+        let guard = may_burst.then(PauseGuard::start).and_then(Result::ok);
         let niceness = processors::niceness(entry.priority);
         let pid = match self.signals.spawn(call, group.as_ref(), niceness) {
             Ok(pid) => pid,
@@ -145,23 +157,16 @@ impl Watcher {
         };
         self.invocation.notices.started(&entry, pid);
         self.invocation.ended.reserved_bytes = entry.share_bytes();
-        self.started = Some(StartedCommand::new(
-            pid,
-            SingleCommand::new(&entry, self.killed_bytes),
-            Jobs::new(
-                self.invocation.estimate.job_peaks(),
-                self.invocation.estimate.jobs_exceed_memory || self.invocation.pauses_early,
-            ),
-            group,
-            jobserver,
-        ));
+        let estimate = &self.invocation.estimate;
+        let pauses_early = estimate.jobs_exceed_memory || self.invocation.pauses_early;
+        let jobs = self.earlier_jobs.take().map(Jobs::renewed);
+        let jobs = jobs.unwrap_or_else(|| Jobs::new(estimate.job_peaks(), pauses_early));
+        let account = SingleCommand::new(&entry, self.killed_bytes);
+        self.started = Some(StartedCommand::new(pid, account, jobs, group, jobserver, guard));
         if !entry.may_rerun {
             supervisor::detach_stdio();
             inherited::release_descriptors();
         }
-        let may_burst = self.invocation.may_pause_jobs
-            && entry.budget_bytes > 0
-            && jobs::is_build_tool(&words[0]);
         let time =
             if may_burst { slowing::time_for_burst(entry.budget_bytes) } else { Duration::MAX };
         self.turn_due = Instant::now() + time.min(TURN_EVERY_MIN);

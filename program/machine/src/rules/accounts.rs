@@ -34,8 +34,6 @@ pub struct StartRequest {
     pub may_pause: bool,
     /// Whether the command runs again after a kill, instead of failing.
     pub may_rerun: bool,
-    /// Whether the command is a job of a build, whose kill would make the whole build fail.
-    pub is_job: bool,
     pub is_service: bool,
     /// The number of threads that the user has stated.
     pub threads: Option<NonZeroU32>,
@@ -117,21 +115,10 @@ pub struct Accounts {
 impl Account {
     /// Begins a command, or the next task of a process of `tripod work`.
     pub fn start(&mut self, now: Duration) {
-        self.continue_from(now);
         self.history = UsageHistory::default();
-    }
-
-    /// Begins a command that has been measured while it waited.
-    pub(super) fn continue_from(&mut self, now: Duration) {
         self.stage = AccountStage::Running;
         self.started = Some(now);
         self.began_unknown = self.request.prior == Prior::Unknown;
-    }
-
-    /// Gives a running command another place in the order of ends. The lowest `rank` is meant to
-    /// end first.
-    pub(super) fn set_rank(&mut self, rank: u64) {
-        self.started = Some(Duration::from_nanos(rank));
     }
 
     pub fn observe(&mut self, observation: Observation) {
@@ -166,22 +153,12 @@ impl Account {
         }
     }
 
-    /// A command that computes without growing may be spinning until another command starts.
-    pub(super) fn computes_and_grows(&self) -> bool {
-        self.history.last.is_busy && self.history.has_grown_lately()
-    }
-
-    pub(super) fn has_settled(&self) -> bool {
-        self.history.has_settled()
-    }
-
     pub fn end_outlook(&self) -> EndOutlook {
         self.history.end_outlook(self.request.usual_duration)
     }
 
     fn command(&self) -> CommandFacts {
-        let StartRequest { prior, priority, may_pause, may_rerun, is_job, is_service, .. } =
-            self.request;
+        let StartRequest { prior, priority, may_pause, may_rerun, is_service, .. } = self.request;
         CommandFacts {
             scope: Scope::Run,
             priority,
@@ -197,7 +174,7 @@ impl Account {
                 _ => EndOutlook::Lasting,
             },
             may_pause: may_pause && !self.history.last.escapes_pause,
-            may_be_killed: !is_service && !is_job,
+            may_be_killed: !is_service,
             may_rerun,
             has_guessed_claim: self.began_unknown
                 || prior.known().is_none_or(|it| it.claim_bytes < self.used_bytes()),

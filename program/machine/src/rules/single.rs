@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use tripod_os::capacity;
 
 use super::bankers_algorithm::{self, Bound, CommandFacts, MemorySituation, Pool, Scope, Verdict};
-use super::jobs::JobRoom;
+use super::jobs::{JobRoom, Margin};
 use super::{Entry, EntryState, LedgerView, MACHINE};
 use crate::estimates::{EndOutlook, Observation, UsageHistory};
 use crate::tuning;
@@ -72,7 +72,7 @@ impl SingleCommand {
         };
         let verdict = if command.is_growing
             && own.may_pause
-            && ledger.others_block(own, self.job_lacks_bytes)
+            && (ledger.others_block(own, self.job_lacks_bytes) || ledger.is_squeezed(own))
         {
             Verdict::Pause(Bound::Machine)
         } else {
@@ -97,6 +97,7 @@ impl SingleCommand {
         own: &Entry,
         is_budget_given: bool,
         free_swap_bytes: u64,
+        margin: Margin,
     ) -> JobRoom {
         let others = |group| ledger.holders_in(group).filter(|it| it.id() != own.id());
         let taken_bytes = |other: &Entry| match other.state {
@@ -112,14 +113,14 @@ impl SingleCommand {
                 .then(|| pool.budget_bytes.saturating_sub(taken).max(self.reserved_bytes))
         });
         let taken: u64 = others(ledger.readings.group).map(taken_bytes).sum();
-        let of_machine =
-            ledger.capacity_bytes().saturating_sub(ledger.machine_reserve_bytes() + taken);
+        let of_machine = |kept_bytes| ledger.capacity_bytes().saturating_sub(kept_bytes + taken);
+        let budget_bytes = of_budgets.fold(of_machine(ledger.least_available_bytes()), u64::min);
         let left_bytes = ledger.readings.available_bytes.saturating_add(free_swap_bytes);
         JobRoom {
             // The sums of the rule must not overflow if the machine cannot be measured.
-            budget_bytes: of_budgets
-                .fold(of_machine, u64::min)
-                .clamp(ledger.allowance_bytes(own), u64::MAX >> 16),
+            budget_bytes: budget_bytes.clamp(ledger.allowance_bytes(own), u64::MAX >> 16),
+            margin,
+            reserve_bytes: budget_bytes.saturating_sub(of_machine(ledger.machine_reserve_bytes())),
             processors: capacity::processors().get(),
             used_bytes: own.used_bytes,
             spare_bytes: left_bytes.saturating_sub(ledger.least_available_bytes()),
@@ -181,11 +182,8 @@ impl LedgerView {
             it.is_growing && it.used_bytes > it.share_bytes().max(tuning::NEGLIGIBLE_BYTES)
         };
         // Among commands that each fit, the one that has refused a pause pays for that refusal.
-        let kill_rank = |it: &&Entry| {
-            let refuses_pause =
-                !it.may_pause && !it.has_cap && it.used_bytes > self.machine_reserve_bytes();
-            (it.used_bytes > it.budget_bytes, refuses_pause, it.used_bytes)
-        };
+        let kill_rank =
+            |it: &&Entry| (it.used_bytes > it.budget_bytes, self.refuses_pause(it), it.used_bytes);
         let largest = self.holders_in(group).filter(has_outgrown).max_by_key(kill_rank);
         left_bytes < self.least_available_bytes()
             && self.used_bytes(group) > least_use_for_kill_bytes(own)
@@ -268,6 +266,22 @@ impl LedgerView {
         });
         let lacking_bytes = bytes.saturating_sub(self.readings.available_bytes);
         lacking_bytes > 0 && lacking_bytes <= others.map(|it| it.used_bytes).sum()
+    }
+
+    /// Whether memory is short only because of a command that refuses its pause, and will end. A
+    /// command within the budget then waits for that end, since it would be killed otherwise.
+    fn is_squeezed(&self, own: &Entry) -> bool {
+        let squeezes = |it: &Entry| {
+            self.refuses_pause(it) && self.is_ending(it) && self.pipeline(it) != self.pipeline(own)
+        };
+        self.is_short()
+            && own.used_bytes <= own.budget_bytes
+            && self.holders_in(self.readings.group).any(squeezes)
+    }
+
+    /// Whether a command of some size cannot be paused, and keeps to no budget of its own.
+    fn refuses_pause(&self, entry: &Entry) -> bool {
+        !entry.may_pause && !entry.has_cap && entry.used_bytes > self.machine_reserve_bytes()
     }
 
     fn machine_pool(&self, own: &Entry) -> Option<Pool> {

@@ -122,7 +122,7 @@ impl Jobs {
     fn note_kill(&mut self, number: u64) -> Option<JobSize> {
         let job = self.jobs.get_mut(&number)?;
         job.was_killed = true;
-        Some(JobSize { name: job.title.clone(), peak_bytes: self.accounts[number].peak_bytes })
+        Some(JobSize { name: job.title.clone(), peak_bytes: self.accounts[number].peak_bytes() })
     }
 
     /// Whether the memory of an ended job is about to be free.

@@ -86,6 +86,8 @@ const WORKER_OPTIONS: &[(&str, &str)] = &[
 const SOURCE_ENDINGS: &[&str] =
     &["c", "c++", "cc", "cpp", "cu", "cxx", "f", "f90", "go", "m", "mm", "pyx", "rs"];
 const TITLE_WIDTH_MAX: usize = 48;
+/// Further arguments of a job are not looked up as files, since the job has to be paused at once.
+const INPUTS_MAX: usize = 64;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BuildRole {
@@ -152,6 +154,16 @@ impl Program {
         let options = self.arguments.iter().filter(|word| !word.contains('/')).map(String::as_str);
         let source_bytes = self.source().and_then(file_bytes).unwrap_or(0);
         hash(format!("{} {source_bytes} {}", self.title(), String::from_iter(options)).as_bytes())
+    }
+
+    /// The size of the largest file that the arguments name. A compiler reads its files in pieces,
+    /// or maps them.
+    pub(super) fn input_bytes(&self, file_bytes: impl Fn(&str) -> Option<u64>) -> u64 {
+        let words = self.arguments.iter().filter(|_| self.role != BuildRole::Compiler);
+        let paths = words.take(INPUTS_MAX).map(|word| {
+            word.split_once('=').filter(|_| word.starts_with('-')).map_or(&**word, |it| it.1)
+        });
+        paths.filter_map(file_bytes).max().unwrap_or(0)
     }
 
     /// The name of this tool, and its option for the number of its workers.

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tripod_machine::rules::LedgerView;
+use tripod_machine::rules::jobs::Margin;
 use tripod_machine::tuning;
 
 use super::Watcher;
@@ -24,6 +25,10 @@ impl Watcher {
     /// Pauses and continues the jobs of a command that runs.
     pub(super) fn slow_jobs(&mut self, ledger: &LedgerView) {
         let entry = *self.entry();
+        let margin = match self.may_run_again() {
+            true => Margin::Thin { kills: self.build_kills },
+            false => Margin::Safe,
+        };
         let runs = |it: &&mut StartedCommand| !it.is_paused() && it.suspended.is_none();
         let Some(started) = self.started.as_mut().filter(runs) else {
             self.lookout.watch_ends(&[]);
@@ -33,7 +38,7 @@ impl Watcher {
             let viewer = self.member.viewer();
             let swap_bytes = if ledger.is_short() { viewer.memory().free_swap_bytes() } else { 0 };
             let is_budget_given = viewer.settings().budget_bytes.is_some();
-            let room = started.account.room(ledger, &entry, is_budget_given, swap_bytes);
+            let room = started.account.room(ledger, &entry, is_budget_given, swap_bytes, margin);
             started.jobs.decide(room);
             started.account.job_lacks_bytes = started.jobs.lacking_bytes();
             let time = match started.jobs.is_starting() || started.jobs.is_ending_job() {
@@ -58,6 +63,10 @@ impl Watcher {
             }
             if !jobs.is_build() || jobs.expects_waiting_job() {
                 self.lookout.watch_starts(time);
+            }
+            if jobs.has_loader_to_stop() {
+                // A stop needs a safe moment, and the next attempt must come before the `read`.
+                self.turn_due = Instant::now() + TURN_WHILE_SHORT / 4;
             }
             if time < TURN_EVERY_MIN {
                 started.raise_own_priority();

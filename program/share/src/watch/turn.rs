@@ -69,6 +69,7 @@ impl Watcher {
     /// Measures the command, and updates its ledger entry: its memory, whether it may be paused or
     /// killed, and its jobserver tokens.
     fn report(&mut self) {
+        let may_run_again = self.may_run_again();
         let Some(started) = &mut self.started else { return };
         let measured = started.measure();
         self.invocation.notices.runtime = started.tree.runtime();
@@ -85,10 +86,7 @@ impl Watcher {
             && !started.is_ending()
             && !started.is_interactive()
             && !started.tree.escapes_pause();
-        entry.may_rerun = self.invocation.entry.may_rerun
-            && !self.input.is_spent()
-            && started.signalled.is_none()
-            && started.account.may_be_killed();
+        entry.may_rerun = may_run_again && started.account.may_be_killed();
         if started.suspended.is_some() {
             entry.active = Duration::ZERO;
         } else if entry.active.is_zero() {
@@ -217,11 +215,16 @@ impl Watcher {
         // ledger, and the real runaway may have ended in between.
         let is_confirmed = std::mem::replace(&mut started.seemed_runaway, is_runaway) && is_runaway;
         started.was_runaway |= is_confirmed;
+        started.was_crowded |= is_confirmed && started.jobs.are_several();
         self.invocation.notices.fewer_workers = started.jobs.option_for_fewer_workers();
         if is_confirmed && let Some(job) = started.jobs.end_largest(killable_bytes, started.pid) {
             self.invocation.notices.killed_job(&job, entry.used_bytes, false);
             return None;
         }
+        if is_confirmed && self.restarts_build() {
+            return None;
+        }
+        let started = self.started.as_mut()?;
         is_confirmed.then(|| {
             if entry.used_bytes / 2 > started.tree.used_bytes() {
                 started.daemons.kill_largest();
@@ -274,8 +277,9 @@ impl Watcher {
             self.invocation.notices.killed_job(&job, started.peak_bytes(), true);
         }
         if !started.was_killed_by_system(status) {
-            return false;
+            return status != ExitStatus::Code(0) && self.restarts_build();
         }
+        started.was_crowded |= started.jobs.are_several();
         let peak_bytes = started.peak_bytes();
         if let Some(limit_bytes) = self.invocation.limit_bytes
             && self.groups.as_ref().is_some_and(CommandGroups::have_exceeded_limit)
@@ -283,10 +287,10 @@ impl Watcher {
             self.invocation.notices.killed_at_limit(peak_bytes, limit_bytes);
             return false;
         }
-        let reruns = self.invocation.entry.may_rerun
-            && !self.input.is_spent()
-            && started.signalled.is_none()
-            && entry.share_bytes() < entry.largest_share_bytes();
+        if self.restarts_build() {
+            return true;
+        }
+        let reruns = self.may_run_again() && entry.share_bytes() < entry.largest_share_bytes();
         self.invocation.notices.killed_by_system(peak_bytes, reruns);
         if reruns {
             self.requeue(peak_bytes.max(entry.share_bytes()));
@@ -294,12 +298,31 @@ impl Watcher {
         reruns
     }
 
+    pub(super) fn may_run_again(&self) -> bool {
+        self.invocation.entry.may_rerun
+            && !self.input.is_spent()
+            && self.started.as_ref().is_some_and(|started| started.signalled.is_none())
+    }
+
+    /// Ends a command whose jobs did not fit together, and queues it again with a wider margin, if
+    /// it may run again. A build tool then continues where it was. Returns whether it has.
+    fn restarts_build(&mut self) -> bool {
+        let may_restart = self.may_run_again() && self.build_kills < tuning::BUILD_RERUNS_MAX;
+        let Some(started) = self.started.take_if(|it| may_restart && it.was_crowded) else {
+            return false;
+        };
+        self.invocation.notices.restarted_build(started.peak_bytes());
+        self.earlier_jobs = Some(started.kill());
+        self.build_kills += 1;
+        self.member.add(Entry { load: 0, ..self.invocation.entry });
+        self.turn_due = Instant::now();
+        true
+    }
+
     /// Kills the command, and queues it again with twice the memory that it has used. It keeps its
     /// place in the queue, and does not wait for processors again.
     fn requeue(&mut self, used_bytes: u64) {
-        if let Some(started) = self.started.take() {
-            started.kill();
-        }
+        self.earlier_jobs = self.started.take().map(StartedCommand::kill);
         self.killed_bytes = used_bytes;
         let need_bytes = self.entry().share_bytes().max(tuning::RERUN_FACTOR * used_bytes);
         self.member.add(Entry { need_bytes, is_guess: false, load: 0, ..self.invocation.entry });

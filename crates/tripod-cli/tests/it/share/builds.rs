@@ -250,3 +250,34 @@ fn a_rerun_keeps_to_its_longest_wait_without_a_ledger() {
     wait_until(|| fs::remove_dir_all(&ledger).and_then(|()| fs::write(&ledger, "")).is_ok());
     assert_eq!(willing.end().code(), Some(75));
 }
+
+#[test]
+fn a_build_that_may_run_again_continues_after_the_kill_of_a_job() {
+    if !is_installed("make") {
+        return;
+    }
+    let first = "[ $@ = 2.out -o -e once ] || { touch once; sleep 0.5; ./hog 80 1000 || exit; }";
+    let machine = project(&format!("{first}; ./hog 10 3 > /dev/null; echo $@ | tee -a made > $@"));
+    machine.set_available(1);
+    let script = "make -j2 2.out 1.out 2> /dev/null";
+    let Some(mut caller) = machine.start_with_meminfo("--rerun --no-pause", script) else { return };
+    caller.expect("out_of_memory");
+    machine.set_available(1000);
+    caller.expect("rerun");
+    assert!(caller.end().success());
+    assert_eq!(machine.shell("cat made"), "2.out\n1.out\n");
+}
+
+#[test]
+fn a_project_in_another_folder_knows_the_sizes_of_its_jobs() {
+    if !is_installed("make") {
+        return;
+    }
+    let machine = project("./hog 250 0.2$* > $@");
+    let log = machine.shell(
+        "mkdir copy; cp -a Makefile hog copy; share -q -- make -j3
+        cd copy; TRIPOD_LOG=debug share -- make -j3",
+    );
+    let is_foreseen = |line: &str| line.contains("paused") && line.contains("expected to need 25");
+    assert!(log.lines().any(is_foreseen), "{log}");
+}

@@ -1,5 +1,7 @@
 //! The reasons that the rule gives for its decisions on jobs.
 
+use crate::rules::bankers_algorithm::StartObstacle;
+
 /// Why a job runs or is paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
@@ -32,6 +34,16 @@ impl Cause {
             Self::ProcessorsAreBusy => "memory is scarce, and all processors are busy",
             Self::NoRoomToBegin => "there is no room to finish it beside the jobs that have begun",
             Self::NoRoomToGrow => "the jobs that will end first need the room",
+        }
+    }
+}
+
+impl From<Result<(), StartObstacle>> for Cause {
+    fn from(start: Result<(), StartObstacle>) -> Self {
+        match start {
+            Ok(()) => Self::HasRoom,
+            Err(StartObstacle::Jobs | StartObstacle::Processors) => Self::ProcessorsAreBusy,
+            Err(StartObstacle::Memory(_)) => Self::NoRoomToBegin,
         }
     }
 }

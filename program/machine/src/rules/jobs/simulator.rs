@@ -1,6 +1,6 @@
 //! Runs a build of made-up jobs against the rule, or with a fixed number of jobs.
 
-use super::{Duration, Features, JobAccounts, JobRoom, Observation, Pausing};
+use super::{Duration, Features, JobAccounts, JobRoom, Margin, Observation, Pausing};
 
 pub(super) const MIB: u64 = 1 << 20;
 const TICK: Duration = Duration::from_millis(10);
@@ -21,14 +21,36 @@ pub(super) struct Build<'a> {
     pub(super) slots: usize,
     pub(super) processors: usize,
     pub(super) capacity_bytes: u64,
+    pub(super) may_rerun: bool,
 }
 
 impl Build<'_> {
-    /// The ticks that the build takes; `None` if it runs out of memory.
+    /// The ticks that the build takes; `None` if it runs out of memory for good.
     pub(super) fn run(&self, mut rule: Option<&mut JobAccounts>) -> Option<u32> {
-        let mut unstarted = Vec::from_iter(0..self.jobs.len());
-        let (mut started, mut ended) = (Vec::<(usize, f64)>::new(), Vec::new());
+        let (mut ended, mut ticks) = (Vec::new(), 0);
+        for kills in 0..=if self.may_rerun { crate::tuning::BUILD_RERUNS_MAX } else { 0 } {
+            let margin = if self.may_rerun { Margin::Thin { kills } } else { Margin::Safe };
+            ticks += self.run_once(rule.as_deref_mut(), margin, &mut ended);
+            if ended.len() == self.jobs.len() {
+                return Some(ticks);
+            }
+        }
+        None
+    }
+
+    /// Runs the jobs that have not `ended`, and returns the ticks. When memory runs out, the
+    /// largest job is killed, and no further one starts.
+    fn run_once(
+        &self,
+        mut rule: Option<&mut JobAccounts>,
+        margin: Margin,
+        ended: &mut Vec<usize>,
+    ) -> u32 {
+        let mut unstarted = Vec::from_iter((0..self.jobs.len()).filter(|at| !ended.contains(at)));
+        let mut started = Vec::<(usize, f64)>::new();
         let limit_bytes = self.capacity_bytes - self.capacity_bytes / 40;
+        let size =
+            |(at, work): &(usize, f64)| self.jobs[*at].sizes[*work as usize].max(FIRST_BYTES);
         for tick in 0..1_000_000 {
             let is_waiting = |at: usize| rule.as_ref().is_some_and(|it| it.is_waiting(at as u64));
             let waiting = started.iter().filter(|(at, _)| is_waiting(*at)).count();
@@ -45,25 +67,30 @@ impl Build<'_> {
                 };
                 rule.iter_mut().for_each(|it| it.add(at as u64, features, Pausing::Early, None));
             }
-            if started.is_empty() {
-                return Some(tick);
+            started.sort_by_key(size);
+            while started.iter().map(size).sum::<u64>() > limit_bytes {
+                let victim = started.pop().unwrap();
+                let need_bytes = size(&victim) * crate::tuning::RERUN_FACTOR;
+                rule.iter_mut().for_each(|it| it.remove(victim.0 as u64, Some(need_bytes)));
+                unstarted.clear();
             }
-            let size =
-                |(at, work): &(usize, f64)| self.jobs[*at].sizes[*work as usize].max(FIRST_BYTES);
-            let used_bytes = started.iter().map(size).sum();
-            let spare_bytes = limit_bytes.checked_sub(used_bytes)?;
+            if started.is_empty() {
+                return tick;
+            }
             if let Some(rule) = &mut rule {
                 for job in &started {
                     let seen =
                         Observation { is_busy: true, ..Observation::of_size(TICK, size(job)) };
                     rule.observe(job.0 as u64, TICK, seen);
                 }
-                let budget_bytes = self.capacity_bytes / 10 * 9;
+                let used_bytes = started.iter().map(size).sum();
                 rule.decide(JobRoom {
-                    budget_bytes,
+                    budget_bytes: limit_bytes,
                     used_bytes,
-                    spare_bytes,
+                    spare_bytes: limit_bytes - used_bytes,
                     processors: self.processors,
+                    margin,
+                    reserve_bytes: limit_bytes - self.capacity_bytes / 10 * 9,
                     ..JobRoom::default()
                 });
             }
@@ -75,9 +102,30 @@ impl Build<'_> {
                 started.extract_if(.., |(at, work)| *work as usize >= self.jobs[*at].sizes.len())
             {
                 ended.push(at);
-                rule.iter_mut().for_each(|it| it.remove(at as u64, Some(it[at as u64].peak_bytes)));
+                rule.iter_mut()
+                    .for_each(|it| it.remove(at as u64, Some(it[at as u64].peak_bytes())));
             }
         }
         panic!("the build never ends");
     }
+}
+
+/// Draws jobs around a usual size, up to two much larger ones among them, and a number of slots.
+pub(super) fn random_jobs(seed: u64) -> (Vec<Job>, usize) {
+    let mut random = fastrand::Rng::with_seed(seed);
+    let (usual_mib, spread) = (20.0 + random.f64() * 60.0, random.f64() * 1.5);
+    let small = (0..random.usize(3..24)).map(|_| (spread * (random.f64() - 0.5)).exp2());
+    let mut factors = Vec::from_iter(small);
+    factors.extend((0..random.usize(0..3)).map(|_| 2.0 + random.f64() * 6.0));
+    random.shuffle(&mut factors);
+    let programs = random.u64(1..3);
+    let job = |factor: f64| {
+        let (mib, shape) = (usual_mib * factor, 0.5 + random.f64());
+        let ticks = (mib * (0.5 + random.f64())) as u32 + 2;
+        let size = |tick| mib * MIB as f64 * (f64::from(tick) / f64::from(ticks)).powf(shape);
+        let sizes = (0..=ticks).map(|tick| size(tick) as u64).collect();
+        Job { program: random.u64(0..programs), sizes, after: Vec::new() }
+    };
+    let jobs = factors.into_iter().map(job).collect();
+    (jobs, random.usize(2..9))
 }

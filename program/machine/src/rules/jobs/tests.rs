@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 
-use super::simulator::{Build, Job, MIB};
+use super::simulator::{Build, Job, MIB, random_jobs};
 use super::*;
 
 /// A job that grows by 1 MiB in each tick.
@@ -9,7 +9,7 @@ fn compiler(mib: u64) -> Job {
 }
 
 fn build(jobs: &[Job], capacity_mib: u64) -> Build<'_> {
-    Build { jobs, slots: 32, processors: 32, capacity_bytes: capacity_mib * MIB }
+    Build { jobs, slots: 32, processors: 32, capacity_bytes: capacity_mib * MIB, may_rerun: false }
 }
 
 proptest! {
@@ -61,7 +61,62 @@ fn a_first_build_on_many_processors_keeps_its_jobs_at_work() {
     let [first, second] = [(); 2].map(|()| build(&jobs, 1600).run(Some(&mut rule)).unwrap());
     let fixed =
         (1..32).map_while(|slots| Build { slots, ..build(&jobs, 1600) }.run(None)).min().unwrap();
-    assert!(first < fixed * 5 / 2 && second < fixed * 6 / 5, "{first}, {second}, {fixed}");
+    assert!(first < fixed * 9 / 4 && second < fixed * 6 / 5, "{first}, {second}, {fixed}");
+}
+
+#[test]
+fn a_build_that_may_run_again_is_nearly_as_fast_as_the_best_number_of_jobs() {
+    let jobs =
+        Vec::from_iter((0..280).map(|number| compiler([100, 12, 80, 100, 12, 60, 90][number % 7])));
+    let rerun = Build { may_rerun: true, ..build(&jobs, 1600) };
+    let first = rerun.run(Some(&mut JobAccounts::default())).unwrap();
+    let fixed =
+        (1..32).map_while(|slots| Build { slots, ..build(&jobs, 1600) }.run(None)).min().unwrap();
+    assert!(first < fixed * 4 / 3, "{first}, {fixed}");
+}
+
+#[test]
+fn small_jobs_are_not_kept_paused_until_a_large_one_is_killed() {
+    for (small_mib, slots) in [(30, 8), (45, 6), (60, 4), (80, 3)] {
+        for place in 0..slots {
+            let mut jobs = vec![compiler(small_mib); slots + 3];
+            jobs.insert(place, compiler(290));
+            let plain = Build { slots, ..build(&jobs, 400) };
+            let with_rule = plain.run(Some(&mut JobAccounts::default()));
+            assert!(plain.run(None).is_none() || with_rule.is_some(), "{small_mib} MiB, {place}");
+        }
+    }
+}
+
+/// Pauses change which jobs meet, so only a rerun is sure to finish every such build.
+#[test]
+fn a_search_finds_hardly_a_build_that_fits_without_the_rule_and_is_killed_with_it() {
+    let is_killed = |seed: &u64| {
+        let (jobs, slots) = random_jobs(*seed);
+        let within = |mib| Build { slots, ..build(&jobs, mib) };
+        let sizes = Vec::from_iter(1..4096);
+        let least_mib = sizes[sizes.partition_point(|mib| within(*mib).run(None).is_none())];
+        let fits = |build: Build<'_>| build.run(Some(&mut JobAccounts::default())).is_some();
+        assert!(fits(Build { may_rerun: true, ..within(least_mib + 16) }), "seed {seed}");
+        !fits(within(least_mib * 5 / 4))
+    };
+    let killed = Vec::from_iter((0..100).filter(is_killed));
+    assert!(killed.len() <= 2, "seeds {killed:?}");
+}
+
+#[test]
+fn a_job_that_may_load_its_input_at_once_begins_only_if_that_fits() {
+    let mut rule = rule_with(&[(Pausing::Early, 2, None); 4]);
+    (0..4).for_each(|number| rule.set_input(number, 150 * MIB));
+    rule.decide(room(8, 32));
+    assert!((0..4).all(|number| rule[number].is_paused), "any of them may escape its pause");
+    let stopped = Observation::of_size(Duration::ZERO, 2 * MIB);
+    (0..4).for_each(|number| rule.observe(number, Duration::ZERO, stopped));
+    rule.decide(room(8, 32));
+    assert_eq!([0, 1, 2, 3].map(|number| rule[number].is_paused), [false, false, true, true]);
+    rule.remove(0, Some(2 * MIB));
+    rule.decide(room(6, 32));
+    assert!(!rule[2].is_paused && !rule[3].is_paused, "the program reads in pieces");
 }
 
 /// A rule with jobs that use these MiB, and are given these sizes.
@@ -128,26 +183,27 @@ fn the_next_step_of_a_recipe_waits_neither_for_new_jobs_nor_for_a_processor() {
 #[test]
 fn a_paused_job_continues_at_once_if_the_others_wait_for_input() {
     let mut rule = rule_with(&[
-        (Pausing::Early, 90, None),
-        (Pausing::Early, 80, None),
-        (Pausing::Early, 70, None),
+        (Pausing::Early, 150, None),
+        (Pausing::Early, 100, None),
+        (Pausing::Early, 95, None),
     ]);
-    for (stands_still, paused) in [(false, [false, true, true]), (true, [false, false, true])] {
+    for (stands_still, paused) in [(false, 2), (true, 1)] {
         rule[0].stands_still = stands_still;
-        rule.decide(room(240, 2));
-        assert_eq!([0, 1, 2].map(|number| rule[number].is_paused), paused);
+        rule.decide(JobRoom { spare_bytes: 200 * MIB, ..room(345, 2) });
+        assert!(!rule[0].is_paused);
+        assert_eq!((1..3).filter(|number| rule[*number].is_paused).count(), paused);
     }
 }
 
 #[test]
 fn a_job_that_may_wait_for_its_peers_keeps_its_room_only_while_it_grows() {
     for (pausing, is_paused) in [(Pausing::Halfway, false), (Pausing::Early, true)] {
-        let mut rule = rule_with(&[(pausing, 120, None), (pausing, 110, None)]);
-        let room = JobRoom { is_half_used: true, ..room(230, 2) };
+        let mut rule = rule_with(&[(pausing, 190, None), (pausing, 188, None)]);
+        let room = JobRoom { is_half_used: true, spare_bytes: 200 * MIB, ..room(378, 2) };
         rule.decide(room);
         assert!(rule[1].is_paused);
         let spinning =
-            Observation { is_busy: true, ..Observation::of_size(Duration::ZERO, 120 * MIB) };
+            Observation { is_busy: true, ..Observation::of_size(Duration::ZERO, 190 * MIB) };
         rule.observe(0, Duration::from_secs(1), spinning);
         rule.decide(room);
         assert_eq!(rule[1].is_paused, is_paused);

@@ -114,3 +114,14 @@ fn a_command_that_refuses_its_pause_is_ended_before_a_larger_one_that_fits() {
     let ledger = LedgerView::new(entries.to_vec(), available(100));
     assert_eq!(entries.map(|it| ledger.is_runaway(&it, 0)), [false, true]);
 }
+
+#[test]
+fn a_command_within_the_budget_waits_for_one_that_refuses_its_pause_while_memory_is_short() {
+    let refuser = Entry { may_pause: false, is_growing: false, ..runs(2, 0, 700) };
+    let is_squeezed = |own: Entry, other, available_mib| {
+        LedgerView::new(vec![own, other], available(available_mib)).is_squeezed(&own)
+    };
+    assert!(is_squeezed(runs(1, 0, 1200), refuser, 150));
+    assert!(!is_squeezed(runs(1, 0, 1200), refuser, 1000));
+    assert!(!is_squeezed(runs(1, 0, 1200), Entry { may_pause: true, ..refuser }, 150));
+}
