@@ -124,6 +124,11 @@ pub(crate) fn safe_job_bytes(budget_bytes: u64) -> u64 {
     budget_bytes / 15 * 8
 }
 
+/// Half of the memory, of which a build's budget is all but the last fortieth.
+pub(crate) fn half_of_memory_bytes(budget_bytes: u64) -> u64 {
+    budget_bytes / 39 * 20
+}
+
 /// What is kept for one job of a build that can run again. With a tenth, the kills cost more time
 /// than the room saves. With a fifth, builds that fit are slowed by a tenth.
 pub(crate) fn thin_margin_bytes(budget_bytes: u64) -> u64 {

@@ -184,7 +184,8 @@ impl JobAccounts {
     }
 
     /// Whether the build tools should start no more recipes, while so many recipes compute that
-    /// have no job yet. Each such recipe holds a little memory, as each waiting job does.
+    /// have no job yet. Each such recipe holds a little memory, as each waiting job does, and
+    /// an outsized job may need that too.
     pub fn are_enough_waiting(&self, preparing: usize, room: JobRoom) -> bool {
         let waiting = self.jobs.keys().filter(|number| self.is_waiting(**number)).count();
         let most_bytes = preparing as u64 * tuning::NEGLIGIBLE_BYTES;
@@ -194,6 +195,7 @@ impl JobAccounts {
             _ => preparing,
         };
         waiting + without_processor >= tuning::WAITING_JOBS_MAX
+            || waiting > 0 && self.jobs.values().any(|job| job.is_outsized(room))
     }
 
     /// How much the running jobs may grow together before one of them may have to be paused.

@@ -59,16 +59,16 @@ impl CommandFacts {
 
 impl JobAccount {
     /// Whether the job is larger than all that is known of it, and heads for the safe size.
-    fn is_outsized(&self, room: JobRoom) -> bool {
+    pub(super) fn is_outsized(&self, room: JobRoom) -> bool {
         let large_bytes = tuning::safe_job_bytes(room.budget_bytes) / 3;
         self.used_bytes > large_bytes.max(self.usual_bytes_max().unwrap_or(0))
     }
 
-    /// Whether this outsized job lets `other` go first. Beyond the safe size, no order is sure to
-    /// work. So the jobs then catch up with their pauses, and meet as they would without Tripod.
+    /// Whether this outsized job lets `other` go first. Beyond half of the memory, no order is sure
+    /// to work. So the jobs then catch up with their pauses, and meet as they would without Tripod.
     fn waits_for(&self, other: &Self, room: JobRoom) -> bool {
         let free_bytes = room.budget_bytes.saturating_sub(room.used_bytes).min(room.spare_bytes);
-        self.used_bytes > tuning::safe_job_bytes(room.budget_bytes).max(other.used_bytes)
+        self.used_bytes > tuning::half_of_memory_bytes(room.budget_bytes).max(other.used_bytes)
             && other.paused_for > self.paused_for
             && free_bytes > tuning::pause_margin_bytes(room.budget_bytes) / 4
     }

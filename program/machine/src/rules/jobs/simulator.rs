@@ -52,10 +52,24 @@ impl Build<'_> {
         let size =
             |(at, work): &(usize, f64)| self.jobs[*at].sizes[*work as usize].max(FIRST_BYTES);
         for tick in 0..1_000_000 {
-            let is_waiting = |at: usize| rule.as_ref().is_some_and(|it| it.is_waiting(at as u64));
-            let waiting = started.iter().filter(|(at, _)| is_waiting(*at)).count();
-            let free = (self.slots - started.len())
-                .min(crate::tuning::WAITING_JOBS_MAX.saturating_sub(waiting));
+            let room = |used_bytes| JobRoom {
+                budget_bytes: limit_bytes,
+                used_bytes,
+                spare_bytes: limit_bytes - used_bytes,
+                processors: self.processors,
+                margin,
+                reserve_bytes: limit_bytes - self.capacity_bytes / 10 * 9,
+                ..JobRoom::default()
+            };
+            let free = match &rule {
+                Some(rule) if rule.are_enough_waiting(0, room(0)) => 0,
+                Some(rule) => {
+                    let waiting = started.iter().filter(|(at, _)| rule.is_waiting(*at as u64));
+                    crate::tuning::WAITING_JOBS_MAX - waiting.count()
+                }
+                None => crate::tuning::WAITING_JOBS_MAX,
+            };
+            let free = free.min(self.slots - started.len());
             let is_ready =
                 |at: &mut usize| self.jobs[*at].after.iter().all(|it| ended.contains(it));
             for at in unstarted.extract_if(.., is_ready).take(free) {
@@ -83,16 +97,7 @@ impl Build<'_> {
                         Observation { is_busy: true, ..Observation::of_size(TICK, size(job)) };
                     rule.observe(job.0 as u64, TICK, seen);
                 }
-                let used_bytes = started.iter().map(size).sum();
-                rule.decide(JobRoom {
-                    budget_bytes: limit_bytes,
-                    used_bytes,
-                    spare_bytes: limit_bytes - used_bytes,
-                    processors: self.processors,
-                    margin,
-                    reserve_bytes: limit_bytes - self.capacity_bytes / 10 * 9,
-                    ..JobRoom::default()
-                });
+                rule.decide(room(started.iter().map(size).sum()));
             }
             let runs = |at: usize| rule.as_ref().is_none_or(|it| !it[at as u64].is_paused);
             let running = Vec::from_iter(started.iter_mut().filter(|(at, _)| runs(*at)));

@@ -96,9 +96,16 @@ fn a_search_finds_hardly_a_build_that_fits_without_the_rule_and_is_killed_with_i
         let within = |mib| Build { slots, ..build(&jobs, mib) };
         let sizes = Vec::from_iter(1..4096);
         let least_mib = sizes[sizes.partition_point(|mib| within(*mib).run(None).is_none())];
-        let fits = |build: Build<'_>| build.run(Some(&mut JobAccounts::default())).is_some();
-        assert!(fits(Build { may_rerun: true, ..within(least_mib + 16) }), "seed {seed}");
-        !fits(within(least_mib * 5 / 4))
+        let rerun = Build { may_rerun: true, ..within(least_mib + 16) };
+        assert!(rerun.run(Some(&mut JobAccounts::default())).is_some(), "seed {seed}");
+        let (tight, mut rule) = (within(least_mib * 5 / 4), JobAccounts::default());
+        let is_killed = tight.run(Some(&mut rule)).is_none();
+        if is_killed {
+            let largest_bytes = jobs.iter().flat_map(|job| &job.sizes).max().unwrap();
+            assert!(*largest_bytes > tight.capacity_bytes / 2, "seed {seed} has no large job");
+            assert!(tight.run(Some(&mut rule)).is_some(), "seed {seed} is killed again");
+        }
+        is_killed
     };
     let killed = Vec::from_iter((0..100).filter(is_killed));
     assert!(killed.len() <= 2, "seeds {killed:?}");
