@@ -479,6 +479,16 @@ pub fn file_bytes(pid: i32, path: &str) -> Option<u64> {
     Some(PathBuf::from(format!("/proc/{pid}/cwd")).join(path).metadata().ok()?.len())
 }
 
+/// The size of the file that is the standard input of `pid`; `None` outside Linux.
+pub fn input_bytes(pid: i32) -> Option<u64> {
+    file_bytes(pid, &format!("/proc/{pid}/fd/0"))
+}
+
+/// The working directory of `pid`; `None` outside Linux.
+pub fn directory(pid: i32) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/{pid}/cwd")).ok()
+}
+
 /// Whether `pid` waits for its children in a way that also reports their stops. Always false
 /// outside Linux.
 pub fn waits_for_stops(pid: i32) -> bool {

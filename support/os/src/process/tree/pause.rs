@@ -74,16 +74,16 @@ impl Stops {
         let grown = risen(Process::used_bytes);
         let grown = if grown.is_empty() && has_grown { risen(Process::faults) } else { grown };
         self.growing.extend(grown);
-        self.sent.retain(|(pid, stop)| {
+        forget_unless(&mut self.sent, |pid, stop| {
             // It counts as growing when it continues, even if somebody else continues it.
-            self.growing.insert(*pid, now);
-            match new.all.iter().find(|it| it.pid == *pid) {
+            self.growing.insert(pid, now);
+            match new.all.iter().find(|it| it.pid == pid) {
                 // On other systems, a stop is never checked, so it may be yet to come.
                 Some(process) if crate::portable::is_selected() => !process.is_zombie(),
                 Some(process) => {
                     !process.is_zombie() && !(stop.is_settled() && runs_again(process))
                 }
-                None => table::is_alive(*pid),
+                None => table::is_alive(pid),
             }
         });
         self.growing.retain(|_, seen| now < *seen + GROWING_FOR);
@@ -106,8 +106,8 @@ impl Stops {
     /// Forgets the stops of the processes that somebody else has continued.
     pub(super) fn forget_continued(&mut self) {
         self.check();
-        self.sent.retain(|(pid, stop)| {
-            crate::portable::is_selected() || !stop.is_settled() || table::is_halted(*pid)
+        forget_unless(&mut self.sent, |pid, stop| {
+            crate::portable::is_selected() || !stop.is_settled() || table::is_halted(pid)
         });
     }
 
@@ -127,6 +127,12 @@ impl Stops {
         let free = Vec::from_iter(self.sent.extract_if(.., |(pid, _)| are_free(*pid)));
         free.iter().rev().for_each(|(pid, _)| signal::send(*pid, SIGCONT));
     }
+}
+
+/// Removes the stops that no longer hold, so that they can be attempted again.
+fn forget_unless(sent: &mut Vec<(i32, Stop)>, mut holds: impl FnMut(i32, &Stop) -> bool) {
+    let over = sent.extract_if(.., |(pid, stop)| !holds(*pid, stop));
+    over.for_each(|(pid, stop)| stop.withdraw(pid));
 }
 
 /// Whether somebody else has continued a process whose stop is settled. The measurement may be

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use super::calls::{self, ATOMIC_BYTES_MAX, Call, Thread, Transfer};
 use crate::kernel_file::{self, Rows};
 use crate::process::{is_shortage, table};
-use crate::signal::{self, SIGSTOP};
+use crate::signal::{self, SIGCONT, SIGSTOP};
 
 /// How long a running process is watched for page faults.
 const WATCH_FOR: Duration = Duration::from_micros(100);
@@ -138,6 +138,14 @@ impl Stop {
     /// Whether nothing more can be learned of the stop. Until then, SIGCONT could hide a cut.
     pub(super) fn is_settled(&self) -> bool {
         self.unchecked.is_empty() || self.sent.elapsed() >= OBEYED_WITHIN
+    }
+
+    /// Makes sure that a stop of `pid` has no effect once it is forgotten. A process that has not
+    /// obeyed yet would do so when its call returns, and nobody would continue it.
+    pub(super) fn withdraw(&self, pid: i32) {
+        if !self.unchecked.is_empty() {
+            signal::send(pid, SIGCONT);
+        }
     }
 }
 

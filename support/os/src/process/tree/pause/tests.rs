@@ -103,6 +103,36 @@ fn a_write_that_has_transferred_nothing_starts_again() {
 }
 
 #[test]
+fn a_stop_that_is_obeyed_late_does_not_outlast_its_pause() {
+    // Like a long read of a file, the wait of `vfork` for its child ignores a stop.
+    let (call, flags) = (libc::SYS_clone, libc::CLONE_VFORK | libc::SIGCHLD);
+    let script = format!(
+        "import ctypes, os, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+if ctypes.CDLL(None).syscall({call}, ctypes.c_long({flags}), None, None, None, None) == 0:
+    signal.sigwait([signal.SIGUSR1])
+os._exit(0)"
+    );
+    let Some((mut child, _output, mut tree)) = start(&["python3", "-c", &script]) else { return };
+    let pid = child.id().cast_signed();
+    let forked = |tree: &Tree| {
+        tree.processes().find(|it| it.parent() == pid && it.is_fork()).map(|it| it.pid)
+    };
+    let is_in_vfork = || {
+        let call_now = std::fs::read_to_string(format!("/proc/{pid}/syscall")).unwrap();
+        call_now.starts_with(&format!("{call} {flags:#x} "))
+    };
+    wait_until(|| is_in_vfork() && tree.measure(Instant::now()).is_ok() && forked(&tree).is_some());
+    tree.stops.sent.push((pid, Stop::force(pid)));
+    wait_until(|| tree.measure(Instant::now()).is_ok() && !tree.has_stopped(pid));
+    signal::send(forked(&tree).unwrap(), libc::SIGUSR1);
+    wait_until(|| !table::is_alive(pid) || table::is_halted(pid));
+    let has_ended = !table::is_alive(pid);
+    child.kill().and_then(|()| child.wait()).unwrap();
+    assert!(has_ended, "it has stopped, and nobody would continue it");
+}
+
+#[test]
 fn dd_reads_its_whole_block() {
     let words = ["dd", "if=/dev/urandom", "bs=50M", "count=1", "status=none"];
     let Some((mut child, output, mut tree)) = start(&words) else { return };
