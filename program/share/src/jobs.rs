@@ -17,11 +17,13 @@ use tripod_text::units::Size;
 
 use crate::estimate::JobPeaks;
 use family::ProcessFamily;
+use interrupted::{InterruptedRecipes, RecipeKey};
 pub(crate) use program::NestedCall;
 pub(crate) use summary::{JobSize, JobsSummary};
 
 mod ending;
 mod family;
+mod interrupted;
 mod program;
 mod summary;
 mod waits;
@@ -33,6 +35,10 @@ const NEW_FOR: Duration = Duration::from_millis(15);
 struct Job {
     head: i32,
     title: String,
+    /// `None` unless the command may run again.
+    recipe: Option<RecipeKey>,
+    /// Whether its recipe was interrupted in an earlier run.
+    is_repeated: bool,
     is_busy: bool,
     /// The open files of a stopped job, which cannot change.
     files_in_pause: Option<Vec<OpenFile>>,
@@ -65,6 +71,8 @@ pub(crate) struct Jobs {
     locks: Locks,
     locks_due: Instant,
     kills: ending::Kills,
+    /// `None` unless the command may run again.
+    interrupted: Option<InterruptedRecipes>,
     pub(crate) summary: JobsSummary,
 }
 
@@ -74,7 +82,7 @@ pub(crate) fn is_build_tool(program: &std::ffi::OsStr) -> bool {
 }
 
 impl Jobs {
-    pub(crate) fn new(learned: JobPeaks, pauses_early: bool) -> Self {
+    pub(crate) fn new(learned: JobPeaks, pauses_early: bool, may_rerun: bool) -> Self {
         Self {
             family: ProcessFamily::default(),
             jobs: BTreeMap::new(),
@@ -91,13 +99,15 @@ impl Jobs {
             locks: Locks::default(),
             locks_due: Instant::now(),
             kills: ending::Kills::default(),
+            interrupted: may_rerun.then(InterruptedRecipes::default),
             summary: JobsSummary::default(),
         }
     }
 
     /// The jobs of the command's next run, which knows all that this one has learned.
     pub(crate) fn renewed(mut self) -> Self {
-        let mut jobs = Self::new(self.learned, self.pauses_early);
+        let mut jobs = Self::new(self.learned, self.pauses_early, true);
+        jobs.interrupted = self.interrupted.map(InterruptedRecipes::for_next_run);
         *jobs.accounts.peaks() = std::mem::take(self.accounts.peaks());
         jobs
     }
@@ -161,15 +171,21 @@ impl Jobs {
         let given_bytes = self.family.nested_call(head).and_then(|call| call.given_bytes);
         self.accounts.add(number, features, self.family.pausing(head), given_bytes);
         self.learned.recognise(features, self.accounts.peaks());
-        self.accounts.set_input(number, relative.program.input_bytes(file_bytes));
+        self.accounts
+            .set_input(number, relative.program.input_bytes(file_bytes, table::input_bytes(head)));
         self.accounts[number].is_awaited = self.family.is_awaited_by_compiler(head);
         self.accounts[number].continues_recipe = self.family.continues_recipe(head, heads);
         let title = relative.program.title();
+        let recipe = self.interrupted.as_ref().and_then(|_| RecipeKey::of(&self.family, head));
+        let interrupted = self.interrupted.as_mut().zip(recipe.as_ref());
+        let is_repeated = interrupted.is_some_and(|(all, recipe)| all.note_start(recipe));
         self.jobs.insert(
             number,
             Job {
                 head,
                 title,
+                recipe,
+                is_repeated,
                 is_busy: true,
                 files_in_pause: None,
                 was_paused: false,
@@ -300,6 +316,11 @@ impl Jobs {
         self.jobs.len() > 1
     }
 
+    /// Whether several jobs have begun, so that one of them might fit alone.
+    pub(crate) fn have_several_begun(&self) -> bool {
+        self.jobs.keys().filter(|number| !self.accounts.is_waiting(**number)).count() > 1
+    }
+
     /// The heads of the running jobs, if a paused job waits for their ends.
     pub(crate) fn awaited_heads(&self) -> Vec<i32> {
         let running = self.jobs.iter().filter(|(number, _)| !self.accounts[**number].is_paused);
@@ -329,7 +350,7 @@ impl Jobs {
         self.paused().map(describe).collect()
     }
 
-    fn has_tool(&self) -> bool {
+    pub(crate) fn has_tool(&self) -> bool {
         self.family.all().any(family::FamilyProcess::is_tool)
     }
 

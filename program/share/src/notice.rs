@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tripod_machine::ledger::Viewer;
 use tripod_machine::ledger::reason::{WaitExplanation, describe_yield};
 use tripod_machine::rules::{Entry, LedgerView};
+use tripod_machine::tuning::NEGLIGIBLE_BYTES;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::runtime::Runtime;
 use tripod_text::console::say;
@@ -245,13 +246,20 @@ impl Notices {
 
     /// Says that Tripod or the system has killed one job, while the whole command had `used_bytes`.
     pub(super) fn killed_job(&mut self, job: &JobSize, used_bytes: u64, is_by_system: bool) {
+        let rest_bytes = used_bytes.saturating_sub(job.peak_bytes);
+        let advice = match rest_bytes > NEGLIGIBLE_BYTES {
+            true => "the next build gives this job more room",
+            false => "it does not fit even alone",
+        };
         let text = format!(
-            "{}killed the job `{}` for lack of memory: it needs more than {}, and the rest of the build held {} (the next build gives this job more room, if there is any)",
+            "{}killed the job `{}` for lack of memory: it needs more than {}, and the rest of the build held {} ({advice})",
             if is_by_system { "the system has " } else { "" },
             job.name,
             Size(job.peak_bytes),
-            Size(used_bytes.saturating_sub(job.peak_bytes))
+            Size(rest_bytes)
         );
+        // A limit for the heap is no help to a job that others have crowded out.
+        self.runtime.take_if(|_| rest_bytes > job.peak_bytes);
         self.warn("out_of_memory", json!({ "used_bytes": used_bytes, "job": job }), text);
     }
 
@@ -259,6 +267,14 @@ impl Notices {
         let text = "its jobs did not fit together, so the command runs again, with fewer at once";
         self.warn("rerun", json!({ "used_bytes": peak_bytes }), text.to_owned());
         (self.since, self.has_told) = (Instant::now(), false);
+    }
+
+    pub(super) fn did_not_repeat(&mut self, job: &str, used_bytes: u64) {
+        let text = format!(
+            "the build has failed: its tool did not run the killed job `{job}` again, and so may have taken a half-written output for finished; remove that output, and build again"
+        );
+        (self.runtime, self.fewer_workers) = (None, None);
+        self.warn("out_of_memory", json!({ "used_bytes": used_bytes }), text);
     }
 
     pub(super) fn ended_stuck_build(&mut self, used_bytes: u64) {

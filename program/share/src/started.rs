@@ -33,7 +33,7 @@ pub(super) struct StartedCommand {
     pub(super) was_runaway: bool,
     /// Whether the kernel has killed one of the jobs.
     pub(super) has_lost_job: bool,
-    /// Whether either has happened while the command had several jobs.
+    /// Whether either has happened while several jobs had begun.
     pub(super) was_crowded: bool,
     /// Whether the last turn has found the command to be a runaway, which is about to take the
     /// machine's last memory.
@@ -59,6 +59,8 @@ pub(super) struct StartedCommand {
     /// Detects OOM kills for a command without a control group. The counter is opened at the first
     /// measurement, which a short command never has.
     kernel_kills: Option<KillCounter>,
+    /// The count of the kernel's kills, without those for which no job was found.
+    explained_kills: u64,
 }
 
 impl StartedCommand {
@@ -93,6 +95,7 @@ impl StartedCommand {
             stopped_for: Duration::ZERO,
             signalled: None,
             kernel_kills: None,
+            explained_kills: 0,
         }
     }
 
@@ -103,7 +106,10 @@ impl StartedCommand {
     /// If the system lacks a resource.
     pub(super) fn measure(&mut self) -> io::Result<u64> {
         self.tree.measure(Instant::now())?;
-        self.kernel_kills.get_or_insert_with(KillCounter::open);
+        if self.kernel_kills.is_none() {
+            self.explained_kills =
+                self.kernel_kills.insert(KillCounter::open()).update(Instant::now());
+        }
         if self.tree.has_stopped_process() {
             self.lend_terminal();
         }
@@ -135,13 +141,15 @@ impl StartedCommand {
         );
     }
 
-    /// The job that the kernel has just killed for memory.
+    /// The next job that the kernel has just killed for memory.
     pub(super) fn lost_job(&mut self) -> Option<JobSize> {
-        let has_killed =
-            self.kernel_kills.as_mut()?.explains(ExitStatus::Signal(SIGKILL), Instant::now());
+        let (counter, now) = (self.kernel_kills.as_mut()?, Instant::now());
+        let has_killed = counter.explains(ExitStatus::Signal(SIGKILL), now)
+            && counter.update(now) > self.explained_kills;
         let job = has_killed.then(|| self.jobs.victim_of_kernel())??;
+        self.explained_kills += 1;
         self.has_lost_job = true;
-        self.was_crowded |= self.jobs.are_several();
+        self.was_crowded |= self.jobs.have_several_begun();
         Some(job)
     }
 

@@ -137,17 +137,17 @@ impl Watcher {
         // Signals that came before the start have not reached the command.
         self.receive_signals();
         self.group_signals = GroupSignals::default();
+        // A build tool has to outlive its jobs, to remove their half-written targets.
+        let is_build = jobs::is_build_tool(&words[0]);
+        let dies_whole = (entry.may_rerun && !is_build) || self.invocation.limit_bytes.is_some();
         // If the system refuses a group, the command is measured without one.
-        let dies_whole = entry.may_rerun || self.invocation.limit_bytes.is_some();
         let group = self.groups.as_ref().and_then(|groups| groups.take(dies_whole).ok());
         let call = ProgramStart {
             words: &words,
             name: self.invocation.environment.name.as_deref(),
             variables,
         };
-        let may_burst = self.invocation.may_pause_jobs
-            && entry.budget_bytes > 0
-            && jobs::is_build_tool(&words[0]);
+        let may_burst = self.invocation.may_pause_jobs && entry.budget_bytes > 0 && is_build;
         // Starting a guard takes so long on a busy machine that the first pause would come late.
         let guard = may_burst.then(PauseGuard::start).and_then(Result::ok);
         let niceness = processors::niceness(entry.priority);
@@ -160,7 +160,8 @@ impl Watcher {
         let estimate = &self.invocation.estimate;
         let pauses_early = estimate.jobs_exceed_memory || self.invocation.pauses_early;
         let jobs = self.earlier_jobs.take().map(Jobs::renewed);
-        let jobs = jobs.unwrap_or_else(|| Jobs::new(estimate.job_peaks(), pauses_early));
+        let jobs =
+            jobs.unwrap_or_else(|| Jobs::new(estimate.job_peaks(), pauses_early, entry.may_rerun));
         let account = SingleCommand::new(&entry, self.killed_bytes);
         self.started = Some(StartedCommand::new(pid, account, jobs, group, jobserver, guard));
         if !entry.may_rerun {
@@ -320,6 +321,12 @@ impl Watcher {
                 status = ExitStatus::Signal(SIGKILL);
             }
             let peak_bytes = started.peak_bytes();
+            if let Some(job) =
+                started.jobs.unrepeated_job().filter(|_| status == ExitStatus::Code(0))
+            {
+                self.invocation.notices.did_not_repeat(job, peak_bytes);
+                status = ExitStatus::Signal(SIGKILL);
+            }
             let ran = started.finish();
             if started.tree.has_cut_call() && status == ExitStatus::Code(0) {
                 self.invocation.notices.killed_after_cut(peak_bytes, false);

@@ -1,11 +1,12 @@
 //! Ends a job or a whole build for lack of memory, in such a way that the build tool removes
 //! half-written targets.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tripod_machine::rules::jobs::Pausing;
-use tripod_machine::tuning::CLEAN_UP_TIME;
+use tripod_machine::tuning::{CLEAN_UP_TIME, NEGLIGIBLE_BYTES};
 use tripod_os::process::kill_detector::{KillDetector, KillStatus};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::tree::Tree;
@@ -13,8 +14,9 @@ use tripod_os::process::{kill_at_exit, table};
 use tripod_os::signal::{self, SIGCONT, SIGKILL, SIGTERM};
 
 use super::family::FamilyProcess;
+use super::interrupted::InterruptedRecipes;
 use super::program::BuildRole;
-use super::{JobSize, Jobs};
+use super::{Job, JobSize, Jobs};
 
 #[derive(Debug, Default)]
 pub(super) struct Kills {
@@ -26,9 +28,18 @@ pub(super) struct Kills {
     runners: BTreeMap<i32, Option<ExitStatus>>,
     /// Whether a job was killed that no test runner could repeat.
     is_final: bool,
-    /// The number of the job with the largest process, which the kernel would kill first, and that
-    /// process.
-    largest: Option<(u64, i32, KillDetector)>,
+    /// The largest processes of the jobs, in the order in which the kernel would kill them. Each has
+    /// the number of its job.
+    largest: Vec<(u64, i32, KillDetector)>,
+}
+
+impl Job {
+    /// Notes that the job's recipe has to be repeated, if the command runs again.
+    fn interrupt(&mut self, all: &mut Option<InterruptedRecipes>) {
+        if let Some((all, recipe)) = all.as_mut().zip(self.recipe.take()) {
+            all.add(recipe, &self.title);
+        }
+    }
 }
 
 impl Jobs {
@@ -122,6 +133,7 @@ impl Jobs {
     fn note_kill(&mut self, number: u64) -> Option<JobSize> {
         let job = self.jobs.get_mut(&number)?;
         job.was_killed = true;
+        job.interrupt(&mut self.interrupted);
         Some(JobSize { name: job.title.clone(), peak_bytes: self.accounts[number].peak_bytes() })
     }
 
@@ -130,7 +142,7 @@ impl Jobs {
         self.kills.dying.is_some()
     }
 
-    /// Notes the end of a killed job, and watches the process that is now the largest.
+    /// Notes the end of a killed job, and watches the processes that are now the largest.
     pub(super) fn follow_kills(&mut self) {
         self.kills.dying.take_if(|(pids, killed)| {
             pids.iter().all(|pid| self.family.get(*pid).is_none())
@@ -139,22 +151,33 @@ impl Jobs {
         self.kills.failing.retain(|pid| table::is_alive(*pid));
         let living =
             self.jobs.iter().filter(|(_, job)| !job.was_killed && self.learned.is_loaded());
-        let members = living.flat_map(|(number, job)| {
-            self.family.members(job.head).into_iter().map(|it| (*number, it))
-        });
-        let largest =
-            members.max_by_key(|(_, it)| it.own_bytes).map(|(number, it)| (number, it.process.pid));
-        if largest != self.kills.largest.as_ref().map(|(number, pid, _)| (*number, *pid)) {
-            self.kills.largest = largest.map(|(number, pid)| (number, pid, KillDetector::of(pid)));
+        let mut largest = Vec::from_iter(living.filter_map(|(number, job)| {
+            let members = self.family.members(job.head).into_iter();
+            members.max_by_key(|it| it.own_bytes).map(|it| (*number, it))
+        }));
+        largest.sort_by_key(|(_, it)| Reverse(it.own_bytes));
+        largest.truncate(KillDetector::count_max());
+        let earlier = std::mem::take(&mut self.kills.largest).into_iter();
+        let mut earlier = BTreeMap::from_iter(earlier.map(|(number, pid, it)| ((number, pid), it)));
+        for (number, pid) in largest.into_iter().map(|(number, it)| (number, it.process.pid)) {
+            let detector = earlier.remove(&(number, pid)).unwrap_or_else(|| KillDetector::of(pid));
+            self.kills.largest.push((number, pid, detector));
         }
     }
 
     /// The job that has lost a process, given that the kernel has just killed one.
     pub(crate) fn victim_of_kernel(&mut self) -> Option<JobSize> {
+        let is_living = |number| self.jobs.get(number).is_some_and(|job: &Job| !job.was_killed);
+        let living = self.kills.largest.iter().filter(|(number, ..)| is_living(number));
+        let with_status = |status| living.clone().find(|(.., it)| it.kill_status() == status);
         let (number, ..) =
-            self.kills.largest.take_if(|(.., it)| it.kill_status() != KillStatus::Spared)?;
-        self.jobs.get(&number).filter(|job| !job.was_killed)?;
-        self.note_kill(number)
+            with_status(KillStatus::Killed).or_else(|| with_status(KillStatus::Unknown))?;
+        self.note_kill(*number)
+    }
+
+    /// A job that was killed in an earlier run of the command, and that has not run again.
+    pub(crate) fn unrepeated_job(&self) -> Option<&str> {
+        self.interrupted.as_ref()?.first_owed()
     }
 
     /// Prepares the kill of a whole build: kills all but its build tools, and gives the tools a
@@ -162,6 +185,12 @@ impl Jobs {
     pub(crate) fn end_tools(&mut self, tree: &mut Tree) {
         if !self.has_tool() {
             return;
+        }
+        // A small job may be over before it is seen again, so the build tool alone answers for it.
+        for (number, job) in &mut self.jobs {
+            if job.is_repeated || self.accounts[*number].peak_bytes() > NEGLIGIBLE_BYTES {
+                job.interrupt(&mut self.interrupted);
+            }
         }
         tree.suspend(Instant::now());
         // After an error, the earlier measurement still names most processes.

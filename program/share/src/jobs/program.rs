@@ -156,14 +156,20 @@ impl Program {
         hash(format!("{} {source_bytes} {}", self.title(), String::from_iter(options)).as_bytes())
     }
 
-    /// The size of the largest file that the arguments name. A compiler reads its files in pieces,
-    /// or maps them.
-    pub(super) fn input_bytes(&self, file_bytes: impl Fn(&str) -> Option<u64>) -> u64 {
-        let words = self.arguments.iter().filter(|_| self.role != BuildRole::Compiler);
-        let paths = words.take(INPUTS_MAX).map(|word| {
+    /// The size of the largest file that the arguments name, or that is standard input. A compiler
+    /// reads its files in pieces, or maps them.
+    pub(super) fn input_bytes(
+        &self,
+        file_bytes: impl Fn(&str) -> Option<u64>,
+        stdin_bytes: Option<u64>,
+    ) -> u64 {
+        if self.role == BuildRole::Compiler {
+            return 0;
+        }
+        let paths = self.arguments.iter().take(INPUTS_MAX).map(|word| {
             word.split_once('=').filter(|_| word.starts_with('-')).map_or(&**word, |it| it.1)
         });
-        paths.filter_map(file_bytes).max().unwrap_or(0)
+        paths.filter_map(file_bytes).chain(stdin_bytes).max().unwrap_or(0)
     }
 
     /// The name of this tool, and its option for the number of its workers.

@@ -73,7 +73,7 @@ impl Watcher {
         let Some(started) = &mut self.started else { return };
         let measured = started.measure();
         self.invocation.notices.runtime = started.tree.runtime();
-        if let Some(job) = started.lost_job() {
+        while let Some(job) = started.lost_job() {
             self.invocation.notices.killed_job(&job, started.peak_bytes(), true);
         }
         if let Ok(used_bytes) = measured {
@@ -137,7 +137,11 @@ impl Watcher {
             // A process that was not stopped may begin to grow.
             self.turn_due = self.turn_due.min(Instant::now() + TURN_EVERY_MIN);
         }
-        self.invocation.notices.is_build = started.jobs.summary.budget_bytes.is_some();
+        // The jobs of a build may use more than a budget that the user has not set.
+        let has_own_room =
+            started.jobs.has_tool() && self.member.viewer().settings().budget_bytes.is_none();
+        self.invocation.notices.is_build |=
+            has_own_room || started.jobs.summary.budget_bytes.is_some();
         self.invocation.notices.check_budget(&entry, entry.used_bytes);
         let own =
             self.member.entry_mut(COMMAND_NUMBER).expect("the command has an entry until it ends");
@@ -215,7 +219,7 @@ impl Watcher {
         // ledger, and the real runaway may have ended in between.
         let is_confirmed = std::mem::replace(&mut started.seemed_runaway, is_runaway) && is_runaway;
         started.was_runaway |= is_confirmed;
-        started.was_crowded |= is_confirmed && started.jobs.are_several();
+        started.was_crowded |= is_confirmed && started.jobs.have_several_begun();
         self.invocation.notices.fewer_workers = started.jobs.option_for_fewer_workers();
         if is_confirmed && let Some(job) = started.jobs.end_largest(killable_bytes, started.pid) {
             self.invocation.notices.killed_job(&job, entry.used_bytes, false);
@@ -273,13 +277,16 @@ impl Watcher {
     pub(super) fn reruns_after(&mut self, status: ExitStatus) -> bool {
         let entry = *self.entry();
         let Some(started) = &mut self.started else { return false };
-        if let Some(job) = started.lost_job() {
+        while let Some(job) = started.lost_job() {
             self.invocation.notices.killed_job(&job, started.peak_bytes(), true);
         }
         if !started.was_killed_by_system(status) {
             return status != ExitStatus::Code(0) && self.restarts_build();
         }
-        started.was_crowded |= started.jobs.are_several();
+        started.was_crowded |= started.jobs.have_several_begun();
+        // Unless its victim is known, nothing would show that a build has repeated that recipe.
+        let is_victim_known =
+            !started.jobs.has_tool() || started.has_lost_job || started.was_runaway;
         let peak_bytes = started.peak_bytes();
         if let Some(limit_bytes) = self.invocation.limit_bytes
             && self.groups.as_ref().is_some_and(CommandGroups::have_exceeded_limit)
@@ -287,10 +294,12 @@ impl Watcher {
             self.invocation.notices.killed_at_limit(peak_bytes, limit_bytes);
             return false;
         }
-        if self.restarts_build() {
+        if is_victim_known && self.restarts_build() {
             return true;
         }
-        let reruns = self.may_run_again() && entry.share_bytes() < entry.largest_share_bytes();
+        let reruns = is_victim_known
+            && self.may_run_again()
+            && entry.share_bytes() < entry.largest_share_bytes();
         self.invocation.notices.killed_by_system(peak_bytes, reruns);
         if reruns {
             self.requeue(peak_bytes.max(entry.share_bytes()));

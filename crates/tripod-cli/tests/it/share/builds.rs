@@ -269,6 +269,32 @@ fn a_build_that_may_run_again_continues_after_the_kill_of_a_job() {
 }
 
 #[test]
+fn a_build_that_runs_again_fails_if_its_tool_takes_a_half_written_target_for_finished() {
+    if !is_installed("make") {
+        return;
+    }
+    let machine = project("mkdir $@; ./hog $(if $(filter 1,$*),80 1000,10 3) > $@/part");
+    machine.set_available(1);
+    let script = "make -j2 2.out 1.out > /dev/null 2>&1";
+    let Some(mut caller) = machine.start_with_meminfo("--rerun --no-pause", script) else { return };
+    assert_eq!(caller.expect("out_of_memory")["job"]["name"], "hog 80 1000");
+    machine.set_available(1000);
+    caller.expect("rerun");
+    assert_eq!(caller.end().signal(), Some(9));
+}
+
+#[test]
+fn a_job_that_does_not_fit_alone_does_not_run_again() {
+    let machine = project("./hog 80 1000");
+    machine.set_available(1);
+    let script = "echo >> runs; make 1.out 2> /dev/null";
+    let caller = is_installed("make").then(|| machine.start_with_meminfo("--rerun", script));
+    let Some(mut caller) = caller.flatten() else { return };
+    assert_eq!(caller.end().signal(), Some(9));
+    assert_eq!(machine.shell("cat runs"), "\n");
+}
+
+#[test]
 fn a_project_in_another_folder_knows_the_sizes_of_its_jobs() {
     if !is_installed("make") {
         return;
