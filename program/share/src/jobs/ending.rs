@@ -28,8 +28,8 @@ pub(super) struct Kills {
     runners: BTreeMap<i32, Option<ExitStatus>>,
     /// Whether a job was killed that no test runner could repeat.
     is_final: bool,
-    /// The largest processes of the jobs, in the order in which the kernel would kill them. Each has
-    /// the number of its job.
+    /// The largest processes of the jobs, in the order in which the kernel would kill them. Each
+    /// has the number of its job.
     largest: Vec<(u64, i32, KillDetector)>,
 }
 
@@ -186,16 +186,17 @@ impl Jobs {
         if !self.has_tool() {
             return;
         }
-        // A small job may be over before it is seen again, so the build tool alone answers for it.
-        for (number, job) in &mut self.jobs {
-            if job.is_repeated || self.accounts[*number].peak_bytes() > NEGLIGIBLE_BYTES {
-                job.interrupt(&mut self.interrupted);
-            }
-        }
         tree.suspend(Instant::now());
         // After an error, the earlier measurement still names most processes.
         let _ = tree.measure(Instant::now());
         self.family.update(tree);
+        // A small job may be over before it is seen again, so the build tool alone answers for it.
+        for (number, job) in &mut self.jobs {
+            let is_large = self.accounts[*number].peak_bytes() > NEGLIGIBLE_BYTES;
+            if (is_large || job.is_repeated) && table::is_alive(job.head) {
+                job.interrupt(&mut self.interrupted);
+            }
+        }
         for relative in self.family.all() {
             signal::send(relative.process.pid, if relative.is_tool() { SIGTERM } else { SIGKILL });
         }

@@ -38,7 +38,8 @@ impl RecipeKey {
         let compiler = family.line(head).filter(|it| it.program.role == BuildRole::Compiler).last();
         let named = compiler.unwrap_or(recipe);
         let pid = named.process.pid;
-        let output = open_files::target(pid, 1).filter(|it| pid == head && it.is_absolute());
+        let is_bare = pid == head && named.program.role != BuildRole::Shell;
+        let output = open_files::target(pid, 1).filter(|it| is_bare && it.is_absolute());
         Some(Self {
             directory: table::directory(pid),
             program: named.program.name.clone(),

@@ -257,7 +257,7 @@ fn a_build_that_may_run_again_continues_after_the_kill_of_a_job() {
         return;
     }
     let first = "[ $@ = 2.out -o -e once ] || { touch once; sleep 0.5; ./hog 80 1000 || exit; }";
-    let machine = project(&format!("{first}; ./hog 10 3 > /dev/null; echo $@ | tee -a made > $@"));
+    let machine = project(&format!("{first}; ./hog 20 3 > /dev/null; echo $@ | tee -a made > $@"));
     machine.set_available(1);
     let script = "make -j2 2.out 1.out 2> /dev/null";
     let Some(mut caller) = machine.start_with_meminfo("--rerun --no-pause", script) else { return };
