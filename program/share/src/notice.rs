@@ -269,9 +269,10 @@ impl Notices {
         (self.since, self.has_told) = (Instant::now(), false);
     }
 
-    pub(super) fn did_not_repeat(&mut self, job: &str, used_bytes: u64) {
+    pub(super) fn did_not_repeat(&mut self, jobs: &[&str], used_bytes: u64) {
         let text = format!(
-            "the build has failed: its tool did not run the killed job `{job}` again, and so may have taken a half-written output for finished; remove that output, and build again"
+            "the build has failed, because half-written outputs may have been taken for finished; remove the outputs of these killed jobs, which were not seen again in the same form: `{}`",
+            jobs.join("`, `")
         );
         (self.runtime, self.fewer_workers) = (None, None);
         self.warn("out_of_memory", json!({ "used_bytes": used_bytes }), text);

@@ -33,7 +33,7 @@ pub(super) struct StartedCommand {
     pub(super) was_runaway: bool,
     /// Whether the kernel has killed one of the jobs.
     pub(super) has_lost_job: bool,
-    /// Whether either has happened while several jobs had begun.
+    /// Whether either has last happened while several jobs had begun.
     pub(super) was_crowded: bool,
     /// Whether the last turn has found the command to be a runaway, which is about to take the
     /// machine's last memory.

@@ -321,10 +321,9 @@ impl Watcher {
                 status = ExitStatus::Signal(SIGKILL);
             }
             let peak_bytes = started.peak_bytes();
-            if let Some(job) =
-                started.jobs.unrepeated_job().filter(|_| status == ExitStatus::Code(0))
-            {
-                self.invocation.notices.did_not_repeat(job, peak_bytes);
+            let unrepeated = started.jobs.unrepeated_jobs();
+            if status == ExitStatus::Code(0) && !unrepeated.is_empty() {
+                self.invocation.notices.did_not_repeat(&unrepeated, peak_bytes);
                 status = ExitStatus::Signal(SIGKILL);
             }
             let ran = started.finish();

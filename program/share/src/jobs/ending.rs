@@ -175,9 +175,9 @@ impl Jobs {
         self.note_kill(*number)
     }
 
-    /// A job that was killed in an earlier run of the command, and that has not run again.
-    pub(crate) fn unrepeated_job(&self) -> Option<&str> {
-        self.interrupted.as_ref()?.first_owed()
+    /// The jobs that were killed in an earlier run of the command, and have not run again.
+    pub(crate) fn unrepeated_jobs(&self) -> Vec<&str> {
+        self.interrupted.as_ref().map(InterruptedRecipes::owed).unwrap_or_default()
     }
 
     /// Prepares the kill of a whole build: kills all but its build tools, and gives the tools a

@@ -94,6 +94,11 @@ impl FamilyProcess {
         is_script || (self.is_tool() && self.program.name != "xargs")
     }
 
+    /// Whether this is a build tool that skips a target if its file is new enough.
+    pub(super) fn trusts_file_times(&self) -> bool {
+        self.is_tool() && !["cargo", "go", "xargs"].contains(&&*self.program.name)
+    }
+
     /// Whether this build tool would go on with whatever `child` has printed before a kill, as make
     /// does for `$(shell)`.
     pub(super) fn ignores_failure_of(&self, child: &Self) -> bool {

@@ -1,8 +1,9 @@
 //! The recipes that a kill has interrupted, which the next run of the command has to repeat.
 //!
-//! A build tool may take a half-written target for finished: make keeps a directory and a
+//! make and ninja may take a half-written target for finished: make keeps a directory and a
 //! `.PRECIOUS` file, and ninja trusts an old entry of its log. So a command that has run again
-//! succeeds only if each of these recipes was seen again.
+//! succeeds only if each of their recipes was seen again. For any other program, the user has
+//! vouched with `--rerun`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,19 +32,18 @@ pub(super) struct InterruptedRecipes {
 }
 
 impl RecipeKey {
-    /// The recipe of the job of `head`; `None` if no build tool decides whether it runs again. What
-    /// a compiler starts has temporary names, so the outermost compiler stands for it.
+    /// The recipe of the job of `head`; `None` if the job is not one of make or ninja.
     pub(super) fn of(family: &ProcessFamily, head: i32) -> Option<Self> {
-        let (recipe, _) = family.recipe_of(head)?;
-        let compiler = family.line(head).filter(|it| it.program.role == BuildRole::Compiler).last();
-        let named = compiler.unwrap_or(recipe);
-        let pid = named.process.pid;
-        let is_bare = pid == head && named.program.role != BuildRole::Shell;
-        let output = open_files::target(pid, 1).filter(|it| is_bare && it.is_absolute());
+        let line = family.line(head);
+        let (recipe, tool) =
+            line.clone().zip(line.skip(1)).find(|(_, it)| it.trusts_file_times())?;
+        let (pid, is_shell) = (recipe.process.pid, recipe.program.role == BuildRole::Shell);
+        let output = open_files::target(pid, 1).filter(|it| !is_shell && it.is_absolute());
         Some(Self {
-            directory: table::directory(pid),
-            program: named.program.name.clone(),
-            fingerprint: named.program.fingerprint(|path| table::file_bytes(pid, path)),
+            // The words of a shell say where it goes, which may be a temporary folder.
+            directory: table::directory(if is_shell { tool.process.pid } else { pid }),
+            program: recipe.program.name.clone(),
+            fingerprint: recipe.program.fingerprint(|path| table::file_bytes(pid, path)),
             output,
         })
     }
@@ -65,10 +65,10 @@ impl InterruptedRecipes {
         self
     }
 
-    /// The title of a job that was not repeated. One whose directory is gone has left nothing, as
-    /// in the temporary folder of pip.
-    pub(super) fn first_owed(&self) -> Option<&str> {
+    /// The titles of the jobs that were not repeated. One whose directory is gone has left nothing.
+    pub(super) fn owed(&self) -> Vec<&str> {
         let may_have_left = |it: &RecipeKey| it.directory.as_ref().is_none_or(|it| it.exists());
-        self.owed.iter().find(|(recipe, _)| may_have_left(recipe)).map(|(_, title)| &**title)
+        let owed = self.owed.iter().filter(|(recipe, _)| may_have_left(recipe));
+        owed.map(|(_, title)| &**title).collect()
     }
 }

@@ -219,7 +219,9 @@ impl Watcher {
         // ledger, and the real runaway may have ended in between.
         let is_confirmed = std::mem::replace(&mut started.seemed_runaway, is_runaway) && is_runaway;
         started.was_runaway |= is_confirmed;
-        started.was_crowded |= is_confirmed && started.jobs.have_several_begun();
+        if is_confirmed {
+            started.was_crowded = started.jobs.have_several_begun();
+        }
         self.invocation.notices.fewer_workers = started.jobs.option_for_fewer_workers();
         if is_confirmed && let Some(job) = started.jobs.end_largest(killable_bytes, started.pid) {
             self.invocation.notices.killed_job(&job, entry.used_bytes, false);
