@@ -32,11 +32,14 @@ pub(crate) enum Action {
     ShowMore,
     Select(u64),
     SelectAll,
+    SelectNone,
     /// Changes tasks. The user must confirm first if the change cannot be undone or may affect many
     /// tasks.
     Change(Change, Target),
     /// Confirms the open dialog.
     Confirm,
+    /// Confirms a retry of children, but leaves their parents dead.
+    ConfirmAlone,
     /// Updates the text of the dialog's field with this index.
     Type(usize),
     CloseDialog,

@@ -11,7 +11,7 @@ mod pause;
 pub(crate) mod tests;
 
 use serde::Serialize;
-use tripod_api::{Access, Session, SignIn};
+use tripod_api::{Access, Cluster, Session, SignIn};
 
 use crate::bulk::Bulk;
 use crate::dialog::{Dialog, Intent};
@@ -26,10 +26,10 @@ use crate::place::Place;
 use crate::tree::{self, Tree};
 use crate::{pages, query};
 use ask::{Data, Outbox};
-use follow::CommandOutput;
+use follow::TaskOutput;
 use pause::Pause;
 
-/// The IDs of the page's two streams: the live metrics, and the output of a command.
+/// The IDs of the page's two streams: the live metrics, and the output of a task.
 const METRICS: u32 = 0;
 const OUTPUT: u32 = 1;
 
@@ -48,6 +48,8 @@ struct Output {
     /// The changes to make to the page's elements.
     changes: Vec<tree::Change>,
     effects: Vec<Effect>,
+    /// What to tell the user when this tab shows the page again, if it is left now.
+    farewell: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -105,6 +107,7 @@ enum Effect {
     Title {
         title: String,
     },
+    ScrollToTop,
 }
 
 /// The state of the form into which the user types a token.
@@ -140,7 +143,7 @@ pub struct App {
     pub(crate) bulk: Option<Bulk>,
     /// A short message to the user, and the time at which it appeared.
     pub(crate) notice: Option<(String, f64)>,
-    pub(crate) output: Option<CommandOutput>,
+    pub(crate) output: Option<TaskOutput>,
     /// The query that is being typed.
     pub(crate) draft: String,
     /// Where the pointer is on a plot, in thousandths of its width. All plots of a page show that
@@ -327,7 +330,9 @@ impl App {
         let rows = pages::followed(self);
         self.live.follow(&rows);
         let changes = self.tree.show(pages::page(self));
-        let output = Output { changes, effects: std::mem::take(&mut self.outbox.effects) };
+        let farewell = self.bulk.as_ref().and_then(Bulk::report_after_reload);
+        let output =
+            Output { changes, effects: std::mem::take(&mut self.outbox.effects), farewell };
         to_json(&output).into_bytes()
     }
 
@@ -374,6 +379,11 @@ impl App {
         self.data.host.value().is_some_and(|host| self.own_page.as_ref() != Some(&host.page))
     }
 
+    /// The cluster, if the member that serves the page reaches no majority of it.
+    pub(crate) fn lacks_majority(&self) -> Option<&Cluster> {
+        self.data.cluster.value().filter(|it| it.spare.is_none() && !self.link.is_lost(self.now_ms))
+    }
+
     /// Whether this is the page of a run that has ended.
     pub(crate) fn has_ended(&self) -> bool {
         self.data.run.value().is_some_and(|run| run.exit_code.is_some())
@@ -407,13 +417,13 @@ impl App {
         self.outbox
             .effects
             .extend(self.data.query.request().map(|request| Effect::Abort { request }));
-        self.data.query = Fetched::default();
+        (self.data.query, self.data.present) = (Fetched::default(), Fetched::default());
     }
 
     /// Asks the browser to change the address. The browser reports the new address, which then
     /// leads to [`go`](Self::go).
     fn navigate_to(&mut self, place: &Place) {
-        let is_new = !place.is_like(&self.place);
+        let is_new = !place.has_same_question(&self.place);
         self.outbox.effects.push(Effect::Go { place: place.address(), is_new });
     }
 
@@ -476,7 +486,8 @@ impl App {
         self.link.close();
     }
 
-    fn notify(&mut self, text: impl Into<String>) {
+    /// Shows a short message to the user.
+    pub fn notify(&mut self, text: impl Into<String>) {
         self.notice = Some((text.into(), self.now_ms));
     }
 
@@ -513,6 +524,11 @@ impl App {
         if let (Place::Tasks(search), Some(page)) = (&self.listed, self.data.tasks.take_value()) {
             self.data.list.take(page, ask::rows_max(search) as usize);
         }
+        if let Place::Tasks(search) = &self.listed
+            && let Some(groups) = self.data.summary(search).map(|summary| summary.errors.len())
+        {
+            self.data.list.error_groups.get_or_insert(groups);
+        }
         if self.data.earlier.take(answer) {
             let earlier = self.data.earlier.value().map(query::moments).unwrap_or_default();
             self.live.add_earlier(earlier);
@@ -529,10 +545,9 @@ impl App {
             }
         }
         if let Some((_, done)) = self.asked.take_if(|(request, _)| *request == answer.request) {
-            let notice = answer.problem().map_or(done, |problem| match problem.status {
-                // Status 502 and 504 come from a proxy that got no answer from the server.
-                0 | 502 | 504 => format!("{}; it may have made the change", problem.detail),
-                _ => problem.detail,
+            let notice = answer.problem().map_or(done, |problem| match answer.is_lost() {
+                true => format!("{}; it may have made the change", problem.detail),
+                false => problem.detail,
             });
             if !notice.is_empty() {
                 self.notify(notice);

@@ -72,16 +72,29 @@ impl Dialog {
             ));
         }
         lines.extend(preview.warnings(change.to_bulk_action(), |tasks| many(tasks.into(), "task")));
+        let mut bulk = Bulk::new(change, preview.tasks, &query);
+        let mut button = change.label(&many(total, "task"));
+        if change == Change::Retry && !preview.dead_parents.is_empty() {
+            let parents = match preview.dead_parents[..] {
+                [id] => format!("the dead parent, task {id}"),
+                ref all => format!("{} dead parents", count(all.len() as u64)),
+            };
+            lines.push(format!(
+                "The family continues only with a retry of {parents}. That retries the other dead children too."
+            ));
+            button += ", and continue the family";
+            bulk.set_parents(preview.dead_parents);
+        }
         let tasks = many(total, "task");
         let label = format!("Type {} to go on", count(total));
         let is_typed = change == Change::Delete && total >= TYPED_CONFIRMATION_MIN;
         Self {
             title: change.label(&tasks) + "?",
             lines,
-            button: change.label(&tasks),
+            button,
             is_destructive: change.is_destructive(),
             fields: if is_typed { vec![Field { label, typed: String::new() }] } else { Vec::new() },
-            order: ConfirmedAction::Change(Bulk::new(change, preview.tasks, &query)),
+            order: ConfirmedAction::Change(bulk),
         }
     }
 
@@ -129,6 +142,20 @@ impl Dialog {
         rules::read(&edit.shown, &self.fields).err()
     }
 
+    /// What the user should know about the text in the fields, although it is valid.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        let ConfirmedAction::EditRules(edit) = &self.order else { return None };
+        let new = rules::read(&edit.shown, &self.fields).ok()?;
+        [new.concurrency, new.key_concurrency]
+            .contains(&Some(0))
+            .then_some("With a limit of 0, no task starts. An empty field means no limit.")
+    }
+
+    /// Whether the dialog retries dead parents too.
+    pub(crate) fn has_parents(&self) -> bool {
+        matches!(&self.order, ConfirmedAction::Change(bulk) if bulk.has_parents())
+    }
+
     /// Why the dialog is still open, although the user has agreed.
     pub(crate) fn refusal(&self) -> Option<&str> {
         let ConfirmedAction::EditRules(edit) = &self.order else { return None };
@@ -137,7 +164,7 @@ impl Dialog {
 }
 
 /// Describes a filter in words, such as "dead, in the queue mail".
-fn in_words(TaskQuery { filter, text, error, .. }: &TaskQuery) -> String {
+fn in_words(TaskQuery { filter, text, error, parent, .. }: &TaskQuery) -> String {
     let Filter { queue, states, kind, labels, added_from, added_before, limit: _, cursor: _ } =
         filter;
     let mut words: Vec<String> = states.iter().map(|state| state.as_str().to_owned()).collect();
@@ -150,6 +177,7 @@ fn in_words(TaskQuery { filter, text, error, .. }: &TaskQuery) -> String {
         words.push(format!("with the text “{text}”"));
     }
     words.extend(error.iter().map(|error| format!("with an error like “{error}”")));
+    words.extend(parent.iter().map(|id| format!("children of task {id}")));
     if words.is_empty() { "every task".to_owned() } else { words.join(", ") }
 }
 
@@ -170,7 +198,7 @@ mod tests {
         let overflow = Overflow { queue: "mail".into(), tasks_max: 40, earlier: 3, cancelled: 9 };
         let tasks = vec![1; 47];
         let overflows = vec![overflow];
-        let preview = Preview { tasks, has_more: false, dependents: 2, overflows };
+        let preview = Preview { tasks, dependents: 2, overflows, ..Preview::default() };
         let dialog = dialog(Change::Cancel, "queue=mail&state=queued&error=x", 45, preview);
         assert_eq!(dialog.title, "Cancel 47 tasks?");
         let [which, shown, _, dependents, lost] = &dialog.lines[..] else { panic!("{dialog:?}") };

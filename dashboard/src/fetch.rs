@@ -188,6 +188,12 @@ impl Answer {
         (!(200..300).contains(&self.status)).then(|| self.refusal())
     }
 
+    /// Whether the request may have been carried out although it has failed. The statuses 502 and
+    /// 504 come from a proxy that got no answer from the server.
+    pub(crate) fn is_lost(&self) -> bool {
+        matches!(self.status, 0 | 502 | 504)
+    }
+
     /// Parses the body of a successful answer, or returns why the request failed.
     pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, Problem> {
         if !(200..300).contains(&self.status) {

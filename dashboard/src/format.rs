@@ -107,13 +107,17 @@ fn seconds(seconds: u64) -> String {
     }
 }
 
+/// Whether a time has not come yet, although the clock of the page is up to a second behind.
+pub(crate) fn is_future(ms: u64, now_ms: u64) -> bool {
+    ms >= now_ms + 2_000
+}
+
 /// The distance of a time from `now_ms`: "12 s ago", "in 3 min".
 pub(crate) fn distance(ms: u64, now_ms: u64) -> String {
     match now_ms.checked_sub(ms) {
         Some(0..1_000) => "now".to_owned(),
         Some(past) => format!("{} ago", seconds(past / 1000)),
-        // The clock of the page is up to a second behind.
-        None if ms - now_ms < 2_000 => "now".to_owned(),
+        None if !is_future(ms, now_ms) => "now".to_owned(),
         None => format!("in {}", seconds((ms - now_ms).div_ceil(1000))),
     }
 }
@@ -127,23 +131,40 @@ pub(crate) struct Zone {
 }
 
 impl Zone {
-    /// Date and time to the second: 2026-12-17 09:30:05.
+    /// Date and time to the second, with the zone: 2026-12-17 09:30:05 UTC+01:00.
     pub(crate) fn exact(self, ms: u64) -> String {
-        let text = self.local(ms).to_string();
-        let text = text[..19].replace('T', " ");
-        if self.is_utc { text + " UTC" } else { text }
+        exact_at(ms, self.minutes(ms))
+    }
+
+    /// The name of the zone at a time, such as UTC+01:00.
+    pub(crate) fn name(self, ms: u64) -> String {
+        zone_name(self.minutes(ms))
     }
 
     /// The time of day: 09:30:05.
     pub(crate) fn time_of_day(self, ms: u64) -> String {
-        self.local(ms).to_string()[11..19].to_owned()
+        self.exact(ms)[11..19].to_owned()
     }
 
-    /// Shifts a time by the zone's offset, so that it shows local time when it is formatted as UTC.
-    fn local(self, ms: u64) -> Time {
-        let minutes = if self.is_utc { 0 } else { (self.offset)(ms as f64) };
-        Time::from_ms(ms.saturating_add_signed(i64::from(minutes) * 60_000))
+    /// The day and the minute: 12-17 09:30.
+    pub(crate) fn day_and_minute(self, ms: u64) -> String {
+        self.exact(ms)[5..16].to_owned()
     }
+
+    fn minutes(self, ms: u64) -> i32 {
+        if self.is_utc { 0 } else { (self.offset)(ms as f64) }
+    }
+}
+
+/// Date and time to the second, in a zone that is so many `minutes` ahead of UTC.
+pub(crate) fn exact_at(ms: u64, minutes: i32) -> String {
+    let shifted = Time::from_ms(ms.saturating_add_signed(i64::from(minutes) * 60_000));
+    format!("{} {}", shifted.to_string()[..19].replace('T', " "), zone_name(minutes))
+}
+
+fn zone_name(minutes: i32) -> String {
+    let (sign, size) = (if minutes < 0 { '−' } else { '+' }, minutes.unsigned_abs());
+    if size == 0 { "UTC".to_owned() } else { format!("UTC{sign}{:02}:{:02}", size / 60, size % 60) }
 }
 
 #[cfg(test)]
@@ -209,6 +230,8 @@ mod tests {
         let zone = Zone { offset, is_utc: false };
         assert_eq!(zone.time_of_day(999_999_000), "14:46:39");
         assert_eq!(zone.time_of_day(1_000_000_000), "15:46:40");
+        assert_eq!(zone.exact(1_000_000_000), "1970-01-12 15:46:40 UTC+02:00");
+        assert_eq!(exact_at(1_000_000_000, -210), "1970-01-12 10:16:40 UTC−03:30");
         let utc = Zone { is_utc: true, ..zone };
         assert_eq!(utc.exact(1_000_000_000), "1970-01-12 13:46:40 UTC");
     }

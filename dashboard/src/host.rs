@@ -50,6 +50,12 @@ macro_rules! exports {
 }
 
 exports! {
+    /// Shows the text in the buffer as a short message.
+    fn notify(page) {
+        let (_, text) = page.texts(0);
+        page.app.notify(text);
+    }
+
     /// Resizes the buffer to `length` bytes, and returns its address. The browser writes the input
     /// of its next call there.
     fn buffer(page, length: usize) -> *mut u8 {

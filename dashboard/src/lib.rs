@@ -17,7 +17,6 @@ mod format;
 #[cfg(target_family = "wasm")]
 mod host;
 mod json;
-mod kinds;
 mod link;
 mod list;
 mod live;

@@ -12,6 +12,9 @@ pub(crate) struct List {
     /// Whether the next answer is merged into the rows, instead of replacing them.
     is_pinned: bool,
     has_more: bool,
+    /// How many groups of errors there were when the list was made. Later ones must not push the
+    /// rows down.
+    pub(crate) error_groups: Option<usize>,
 }
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! The output of a command, as it arrives.
+//! The output of a task, as it arrives.
 
 /// How many bytes to keep of the end of the output.
 const BYTES_MAX: usize = 256 << 10;
@@ -7,9 +7,26 @@ const BYTES_MAX: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct OutputText {
     text: String,
-    /// The bytes of an incomplete character or control sequence, which wait for the next chunk.
+    /// The bytes of an incomplete character, which wait for the next chunk.
     rest: Vec<u8>,
+    /// What the last characters have begun.
+    begun: Begun,
+    /// Whether the next character replaces the line, as that of a progress bar does.
+    has_returned: bool,
     is_cut: bool,
+}
+
+/// The control sequences of ECMA-48.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Begun {
+    #[default]
+    Nothing,
+    /// `ESC`, which the next letter ends, as in `ESC ( B`.
+    Escape,
+    /// `ESC [`, as for a colour.
+    Control,
+    /// `ESC ]` and the like, as for a link or a title. `BEL` or `ESC \` ends it.
+    Text,
 }
 
 impl OutputText {
@@ -29,23 +46,33 @@ impl OutputText {
     }
 
     fn add(&mut self, text: &str) {
-        let mut letters = text.chars().peekable();
-        while let Some(letter) = letters.next() {
-            match letter {
-                '\u{1b}' => skip_sequence(&mut letters),
-                '\r' if letters.peek() == Some(&'\n') => {}
-                // A carriage return discards the current line, because a progress bar is about to
-                // write it again.
-                '\r' => self.text.truncate(self.text.rfind('\n').map_or(0, |end| end + 1)),
-                letter => self.text.push(letter),
-            }
+        for letter in text.chars() {
+            self.begun = match (self.begun, letter) {
+                (_, '\u{1b}') => Begun::Escape,
+                // A sequence without an end must not hide more than its line.
+                (_, '\n') => self.write(letter),
+                (Begun::Escape, '[') => Begun::Control,
+                (Begun::Escape, ']' | 'P' | 'X' | '^' | '_') => Begun::Text,
+                (Begun::Escape, '0'..) | (Begun::Control, '@'..) | (Begun::Text, '\u{7}') => {
+                    Begun::Nothing
+                }
+                (begun @ (Begun::Escape | Begun::Control | Begun::Text), _) => begun,
+                (Begun::Nothing, _) => self.write(letter),
+            };
         }
+    }
+
+    fn write(&mut self, letter: char) -> Begun {
+        if std::mem::replace(&mut self.has_returned, letter == '\r') && !"\r\n".contains(letter) {
+            self.text.truncate(self.text.rfind('\n').map_or(0, |end| end + 1));
+        }
+        self.text.extend((letter != '\r').then_some(letter));
+        Begun::Nothing
     }
 
     pub(crate) fn finish(&mut self) {
         let rest = std::mem::take(&mut self.rest);
-        // Nothing overwrites the line after a last carriage return.
-        self.add(String::from_utf8_lossy(&rest).trim_end_matches('\r'));
+        self.add(&String::from_utf8_lossy(&rest));
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -58,57 +85,10 @@ impl OutputText {
     }
 }
 
-/// Skips the rest of a sequence after its escape character: `[31m`, or one character.
-fn skip_sequence(letters: &mut std::iter::Peekable<std::str::Chars<'_>>) {
-    if letters.next() == Some('[') {
-        for letter in letters.by_ref() {
-            if ('@'..='~').contains(&letter) {
-                break;
-            }
-        }
-    }
-}
-
-/// The number of leading bytes that can be processed without the next chunk. An incomplete
-/// character, control sequence or line end is left out.
+/// The number of leading bytes that can be read without the next chunk: all but an incomplete
+/// character at the end.
 fn complete(bytes: &[u8]) -> usize {
-    let tail = bytes.len().saturating_sub(32);
-    if let Some(start) = bytes[tail..].iter().rposition(|byte| *byte == 0x1b) {
-        let sequence = &bytes[tail + start + 1..];
-        let is_whole = match sequence.split_first() {
-            None => false,
-            Some((b'[', rest)) => rest.iter().any(|byte| (b'@'..=b'~').contains(byte)),
-            Some(_) => true,
-        };
-        if !is_whole {
-            return tail + start;
-        }
-    }
-    if bytes.last() == Some(&b'\r') {
-        return bytes.len() - 1;
-    }
-    match std::str::from_utf8(&bytes[bytes.len().saturating_sub(4)..]) {
-        Err(error) if error.error_len().is_none() => {
-            bytes.len().saturating_sub(4) + error.valid_up_to()
-        }
-        _ => {
-            // The last bytes may begin within a character, so look for its first byte.
-            let start = (1..=bytes.len().min(3)).find(|back| bytes[bytes.len() - back] >= 0xc0);
-            match start {
-                Some(back) if back < length(bytes[bytes.len() - back]) => bytes.len() - back,
-                _ => bytes.len(),
-            }
-        }
-    }
-}
-
-/// The length of a character in UTF-8 by its first byte.
-const fn length(first: u8) -> usize {
-    match first {
-        0xf0.. => 4,
-        0xe0.. => 3,
-        _ => 2,
-    }
+    bytes.len() - bytes.utf8_chunks().last().map_or(0, |last| last.invalid().len())
 }
 
 #[cfg(test)]
@@ -130,6 +110,8 @@ mod tests {
             (&b"\x1b[1;31mred\x1b[0m <script>\r\n"[..], "red <script>\n"),
             (b"a\n10 %\r20 %\rdone\n", "a\ndone\n"),
             (b"10 %\r100 %\r", "100 %"),
+            (b"\x1b(B\x1b[mplain \x1b]8;;file:///a\x1b\\link\x1b]8;;\x07", "plain link"),
+            (b"\x1b]0;no end\nnext", "\nnext"),
             (b"bell\x07\x00 \xff", "bell\u{7}\0 \u{fffd}"),
             ("größe 漢字 🦀".as_bytes(), "größe 漢字 🦀"),
         ] {

@@ -2,6 +2,7 @@
 //! place.
 
 mod curves;
+mod errors;
 mod family;
 mod history;
 mod incidents;
@@ -33,6 +34,10 @@ use tripod_api::TaskQuery;
 pub(crate) fn page(app: &App) -> Vec<Node> {
     let mut page = vec![header(app).into()];
     page.extend(crowded_out(app).or_else(|| warning(app)).map(Into::into));
+    page.extend(app.lacks_majority().map(|cluster| {
+        let says = cluster.verdict() + " This page may be out of date.";
+        block("section", "lost").key("majority").set("role", "alert").text(says).into()
+    }));
     if app.is_outdated() {
         let banner = block("section", "lost")
             .key("outdated")
@@ -172,10 +177,12 @@ fn state(app: &App) -> Element {
     let (class, state) = match (app.is_paused(), app.link.is_live(app.now_ms)) {
         _ if app.has_ended() => ("state off", "ended"),
         (true, _) => ("state off", "paused"),
+        _ if app.lacks_majority().is_some() => ("state off", "no majority"),
         (_, true) if !app.token.is_needed && !app.link.is_crowded_out => ("state on", "live"),
         _ => ("state off", "not live"),
     };
-    let time = app.zone.time_of_day(app.server_ms());
+    let ms = if app.has_ended() { app.live.time_ms().unsigned_abs() } else { app.server_ms() };
+    let time = format!("{} {}", app.zone.time_of_day(ms), app.zone.name(ms));
     block("span", class).text(format!("{state} ")).with(text("time", time))
 }
 
@@ -196,7 +203,7 @@ fn warning(app: &App) -> Option<Element> {
     }
     let last = match app.live.time_ms() {
         0 => String::new(),
-        ms => format!(" Last heard of at {}.", app.zone.time_of_day(ms.unsigned_abs())),
+        ms => format!(" Last heard of at {}.", app.zone.exact(ms.unsigned_abs())),
     };
     let next = app
         .link
@@ -250,20 +257,28 @@ fn dialog(dialog: &Dialog) -> Element {
             .text(&field.label)
             .with(element("input").set("value", &field.typed).on("data-input", Action::Type(place)))
     });
-    let mistake = dialog.mistake().or(dialog.refusal()).unwrap_or_default();
+    let mistake = dialog.mistake().or(dialog.refusal()).or(dialog.warning()).unwrap_or_default();
     let mistake = block("p", "problem").set("role", "status").text(mistake);
     let class = if dialog.is_destructive { "strong danger" } else { "strong" };
     let agree = text("button", &dialog.button).set("class", class);
     // The harmless answer has the focus.
     let decline =
         button("Back", Action::CloseDialog).set("value", "decline").flag("autofocus", true);
+    let alone = dialog.has_parents().then(|| {
+        button("Without the parents", Action::ConfirmAlone).flag("disabled", !dialog.is_ready())
+    });
+    let answers = block("div", "answers").with(decline).all(alone);
     element("dialog")
         .key("dialog")
         .set("aria-labelledby", "question")
         .on("data-cancel", Action::CloseDialog)
         .with(text("h1", &dialog.title).set("id", "question"))
         .all(dialog.lines.iter().map(|line| text("p", line)))
-        .with(element("form").on("data-submit", Action::Confirm).all(fields).with(mistake).with(
-            block("div", "answers").with(decline).with(agree.flag("disabled", !dialog.is_ready())),
-        ))
+        .with(
+            element("form")
+                .on("data-submit", Action::Confirm)
+                .all(fields)
+                .with(mistake)
+                .with(answers.with(agree.flag("disabled", !dialog.is_ready()))),
+        )
 }

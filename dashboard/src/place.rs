@@ -36,6 +36,8 @@ pub(crate) struct PageParameters {
     pub(crate) minutes: u32,
     /// Only metrics or kinds that contain this text are listed.
     pub(crate) search: String,
+    /// The column by which kinds are sorted, or an empty string for their usual order.
+    pub(crate) sort: String,
 }
 
 /// The default of [`PageParameters::minutes`].
@@ -49,7 +51,7 @@ impl Default for Place {
 
 impl Default for PageParameters {
     fn default() -> Self {
-        Self { query: String::new(), minutes: MINUTES, search: String::new() }
+        Self { query: String::new(), minutes: MINUTES, search: String::new(), sort: String::new() }
     }
 }
 
@@ -127,6 +129,16 @@ impl Place {
         }
     }
 
+    /// Whether the user asks the same in both places, so that Back need not stop at both. The time
+    /// range, the number of rows and the filter for names may differ.
+    pub(crate) fn has_same_question(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Tasks(_), _) => self.has_same_tasks(other),
+            (Self::Metrics(one), Self::Metrics(other)) => one.query == other.query,
+            _ => self.is_like(other),
+        }
+    }
+
     /// Whether both are the same page, perhaps with another filter.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         std::mem::discriminant(self) == std::mem::discriminant(other)
@@ -157,6 +169,7 @@ impl PageParameters {
             match &*name {
                 "query" => parameters.query = value.into_owned(),
                 "search" => parameters.search = value.into_owned(),
+                "sort" => parameters.sort = value.into_owned(),
                 "minutes" => parameters.minutes = value.parse().unwrap_or(MINUTES).clamp(1, 1_440),
                 _ => {}
             }
@@ -174,6 +187,9 @@ impl PageParameters {
         }
         if !self.search.is_empty() {
             query.append_pair("search", &self.search);
+        }
+        if !self.sort.is_empty() {
+            query.append_pair("sort", &self.sort);
         }
         query.finish()
     }
@@ -203,7 +219,8 @@ mod tests {
             Place::Queues,
             Place::Workers,
             Place::Schedules,
-            Place::Metrics(PageParameters { query, minutes: 60, search: "queue".to_owned() }),
+            Place::Kinds(PageParameters { sort: "failed".to_owned(), ..PageParameters::over(60) }),
+            Place::Metrics(PageParameters { query, ..PageParameters::over(60) }),
         ] {
             assert_eq!(Place::parse(&place.address()), place, "{}", place.address());
         }

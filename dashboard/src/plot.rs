@@ -12,6 +12,9 @@ const HEIGHT: f64 = 100.0;
 /// range.
 const GAP: f64 = 0.05;
 
+/// A time axis of this length names the days.
+const DATED_FROM_MS: i64 = 12 * 3_600_000;
+
 /// The SVG path of a dot. It marks a point without neighbours, which no line would show.
 const DOT: &str = "m-3 0l3-1 3 1-3 1z";
 
@@ -47,6 +50,28 @@ pub(crate) struct Timeline {
     pub(crate) pointer: Option<u32>,
 }
 
+impl Line {
+    /// The largest distance of a point from 0.
+    fn size(&self) -> f64 {
+        self.points.iter().map(|(_, value)| value.abs()).fold(0.0, f64::max)
+    }
+}
+
+/// The `most` lines that reach furthest from 0. They stay in their order, so that they keep their
+/// colors.
+pub(crate) fn largest(lines: impl Iterator<Item = Line>, most: usize) -> Vec<Line> {
+    let mut chosen = Vec::new();
+    for line in lines {
+        chosen.push(line);
+        if chosen.len() > most {
+            // The bits of numbers without a sign have the order of the numbers.
+            let least = (0..=most).rev().min_by_key(|place| chosen[*place].size().to_bits());
+            chosen.remove(least.unwrap_or(most));
+        }
+    }
+    chosen
+}
+
 impl Unit {
     pub(crate) fn format(self, value: f64) -> String {
         match self {
@@ -78,7 +103,8 @@ pub(crate) fn plot(lines: &[Line], timeline: Timeline, unit: Unit) -> Element {
     let (low, high) = values
         .fold((0.0_f64, 0.0_f64), |(low, high), (_, value)| (low.min(*value), high.max(*value)));
     let is_flat = high <= low;
-    let high = if is_flat { low + 1.0 } else { unit.level_above(high) };
+    let level = |size: f64| if size > 0.0 { unit.level_above(size) } else { 0.0 };
+    let (low, high) = if is_flat { (0.0, 1.0) } else { (0.0 - level(-low), level(high)) };
     let curves = lines.iter().zip(colors(lines)).map(|(line, color)| {
         element("svg:path").set("class", color).set("d", path(&line.points, range, (low, high)))
     });
@@ -99,8 +125,11 @@ pub(crate) fn plot(lines: &[Line], timeline: Timeline, unit: Unit) -> Element {
         let readout = block("div", if ms < middle { "readout right" } else { "readout" });
         legend(readout.with(text("time", zone.exact(ms.unsigned_abs()))), lines, unit, pointed)
     });
-    let times =
-        [range.0, middle, range.1].map(|ms| text("span", zone.time_of_day(ms.unsigned_abs())));
+    let label =
+        if range.1 - range.0 < DATED_FROM_MS { Zone::time_of_day } else { Zone::day_and_minute };
+    let mut times = [range.0, middle, range.1].map(|ms| label(zone, ms.unsigned_abs()));
+    times[2] += &format!(" {}", zone.name(range.1.unsigned_abs()));
+    let times = times.map(|time| text("span", time));
     let levels = [high, (high + low) / 2.0, low].into_iter();
     let levels = levels.map(|value| match is_flat && value > low {
         true => element("span"),
@@ -242,6 +271,18 @@ mod tests {
         }
         assert_eq!(Unit::Bytes.format(Unit::Bytes.level_above(4e8)), "500 MiB");
         assert_eq!(Unit::Seconds.format(Unit::Seconds.level_above(250.0)), "5 min");
+    }
+
+    #[test]
+    fn an_axis_of_negative_values_ends_at_zero_and_a_whole_day_has_dates() {
+        let points = vec![(0, -3.0), (86_400_000, -41.0)];
+        let lines = [Line { name: String::new(), meaning: Meaning::Neutral, points }];
+        let zone = Zone { offset: |_| 60, is_utc: false };
+        let timeline = Timeline { range: (0, 86_400_000), zone, pointer: None };
+        let shown = format!("{:?}", plot(&lines, timeline, Unit::Number));
+        for label in ["0", "−25", "−50", "01-01 01:00", "01-02 01:00 UTC+01:00"] {
+            assert!(shown.contains(&format!("Text({label:?})")), "{label}: {shown}");
+        }
     }
 
     #[test]

@@ -7,14 +7,18 @@ use serde::Deserialize;
 use crate::live::Moment;
 
 /// How many steps to ask for, roughly.
-pub(crate) const STEPS: f64 = 300.0;
+const STEPS: f64 = 300.0;
 
-/// The query for the past values of a [`Moment`], from the server's history. The filter on `state`
-/// affects only memory, since no other of these metrics has that label.
-const EARLIER: &str = "sum by (__name__, outcome) ({__name__=~\"tripod_queue_tasks_finished_total|\
-                       tripod_queue_attempts_failed_total|tripod_scheduler_tasks_finished_total|\
-                       tripod_memory_bytes|tripod_(serve|map)_memory_used_bytes|\
-                       tripod_scheduler_heap_bytes\", state=~\"used|\"})";
+/// The query for the running totals of a [`Moment`].
+const TOTALS: &str = "sum by (__name__, outcome) ({__name__=~\"tripod_queue_tasks_finished_total|\
+                      tripod_queue_attempts_failed_total|tripod_scheduler_tasks_finished_total\"})";
+
+/// The series whose sum is the memory of a [`Moment`].
+const MEMORY: [&str; 3] = [
+    "tripod_memory_bytes{state=\"used\"}",
+    "tripod_serve_memory_used_bytes",
+    "tripod_scheduler_heap_bytes",
+];
 
 /// The answer to a query over a range.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -76,30 +80,70 @@ fn parse(value: &str) -> f64 {
     }
 }
 
-/// Returns the path of a range query over the last `minutes`, and the number of its last step,
-/// counted from 1970.
-pub(crate) fn range(query: &str, minutes: u32, now_ms: f64) -> (String, u64) {
-    let span = f64::from(minutes) * 60.0;
-    let step = step(span, STEPS);
-    let last = (now_ms / 1000.0 / step).floor();
-    (path(query, last * step, span, step), last as u64)
+/// A query over the last minutes, for a plot.
+#[derive(Debug)]
+pub(crate) struct Range {
+    pub(crate) path: String,
+    /// A number that changes whenever the query is worth repeating.
+    pub(crate) stamp: u64,
 }
 
-/// The length of a step in seconds, chosen so that `span` has about `steps` steps. For a long span
+/// The query that draws `query` over the last `minutes`. A plain series is drawn by the highest
+/// value of each step, up to the step that has not ended yet.
+pub(crate) fn range(query: &str, minutes: u32, now_ms: f64) -> Range {
+    let (span, step) = span_and_step(minutes);
+    let steps = now_ms / 1000.0 / step;
+    match peaks_of(query, step) {
+        Some(peaks) => Range {
+            path: path(&peaks, steps.ceil() * step, span, step),
+            stamp: (steps * 10.0) as u64,
+        },
+        None => Range { path: path(query, steps.floor() * step, span, step), stamp: steps as u64 },
+    }
+}
+
+/// The path of the query for the present value. A range ends up to a step before that.
+pub(crate) fn present(query: &str, now_ms: f64) -> String {
+    path(query, (now_ms / 1000.0).ceil(), 0.0, 1.0)
+}
+
+/// The seconds of a plot over `minutes`, and those of its steps.
+pub(crate) fn span_and_step(minutes: u32) -> (f64, f64) {
+    let span = f64::from(minutes) * 60.0;
+    (span, step(span))
+}
+
+/// The query for the highest value of each step. `None` unless `query` is only the name of a
+/// metric, perhaps with labels.
+pub(crate) fn peaks_of(query: &str, step: f64) -> Option<String> {
+    let labels =
+        query.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || "_:".contains(it));
+    let name = &query[..query.len() - labels.len()];
+    let is_number = name.starts_with(|it: char| it.is_ascii_digit())
+        || ["nan", "inf"].iter().any(|it| name.eq_ignore_ascii_case(it));
+    let has_only_labels = labels.starts_with('{') && labels.find('}') == Some(labels.len() - 1);
+    (!name.is_empty() && !is_number && (labels.is_empty() || has_only_labels)).then(|| {
+        format!(
+            "label_replace(max_over_time({query}[{step}s]), \"__name__\", \"{name}\", \"\", \"\")"
+        )
+    })
+}
+
+/// The length of a step in seconds, chosen so that `span` has about `STEPS` steps. For a long span
 /// it is a multiple of 15 s or 5 min, the intervals at which the history keeps older points.
 /// Otherwise steps would contain varying numbers of points, and a steady rate would look like a
 /// sawtooth.
-pub(crate) fn step(span: f64, steps: f64) -> f64 {
-    let unit = match span / steps {
+pub(crate) fn step(span: f64) -> f64 {
+    let unit = match span / STEPS {
         _ if span <= 900.0 => 1.0,
         ..150.0 => 15.0,
         _ => 300.0,
     };
-    (span / steps / unit).round().max(1.0) * unit
+    (span / STEPS / unit).round().max(1.0) * unit
 }
 
 /// The path of a query, with all times in seconds.
-pub(crate) fn path(query: &str, end: f64, span: f64, step: f64) -> String {
+fn path(query: &str, end: f64, span: f64, step: f64) -> String {
     let query = form_urlencoded::Serializer::new(String::new())
         .append_pair("query", query)
         .append_pair("start", &(end - span).to_string())
@@ -109,9 +153,15 @@ pub(crate) fn path(query: &str, end: f64, span: f64, step: f64) -> String {
     format!("api/v1/query_range?{query}")
 }
 
-/// The [`range`] query for the totals that the overview draws, over the last `minutes`.
-pub(crate) fn earlier(minutes: u32, now_ms: f64) -> (String, u64) {
-    range(EARLIER, minutes, now_ms)
+/// The query for what the overview draws, over the last `minutes`.
+pub(crate) fn earlier(minutes: u32, now_ms: f64) -> Range {
+    let step = span_and_step(minutes).1;
+    let mut query = TOTALS.to_owned();
+    for (part, series) in MEMORY.iter().enumerate() {
+        let peak = format!("sum(max_over_time({series}[{step}s]))");
+        query += &format!(" or label_replace({peak}, \"part\", \"{part}\", \"\", \"\")");
+    }
+    range(&query, minutes, now_ms)
 }
 
 /// Converts the answer to [`earlier`] into moments, sorted by time.
@@ -168,16 +218,24 @@ mod tests {
 
     #[test]
     fn a_step_is_a_multiple_of_that_of_the_history() {
-        let steps = |steps| [0.25, 1.0, 6.0, 24.0].map(|hours| step(hours * 3_600.0, steps));
-        assert_eq!(steps(300.0), [3.0, 15.0, 75.0, 300.0]);
-        assert_eq!(steps(60.0), [15.0, 60.0, 300.0, 1_500.0]);
+        let steps = [0.25, 1.0, 6.0, 24.0].map(|hours| step(hours * 3_600.0));
+        assert_eq!(steps, [3.0, 15.0, 75.0, 300.0]);
     }
 
     #[test]
     fn the_end_of_a_range_moves_by_whole_steps() {
-        let (path, step) = range("up", 60, 1_000_005_000.0);
-        assert_eq!(path, "api/v1/query_range?query=up&start=996405&end=1000005&step=15");
-        assert_eq!(range("up", 60, 1_000_019_900.0), (path, step));
-        assert_eq!(range("up", 60, 1_000_020_000.0).1, step + 1);
+        let Range { path, stamp } = range("-up", 60, 1_000_005_000.0);
+        assert_eq!(path, "api/v1/query_range?query=-up&start=996405&end=1000005&step=15");
+        assert_eq!(range("-up", 60, 1_000_019_900.0).path, path);
+        assert_eq!(range("-up", 60, 1_000_020_000.0).stamp, stamp + 1);
+    }
+
+    #[test]
+    fn only_a_plain_series_is_drawn_by_its_peaks() {
+        let is_plain = |query: &&str| peaks_of(query, 15.0).is_some();
+        assert!(["up", "a:b_2{c=\"d\"}"].iter().all(is_plain));
+        assert!(
+            !["7", "NaN", "{a=\"b\"}", "sum(up)", "a{} + b{}", "up offset 1h"].iter().any(is_plain)
+        );
     }
 }

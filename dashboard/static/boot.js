@@ -31,6 +31,8 @@ function tell(event, text, ...numbers) {
 let isDue = false;
 /** Where to scroll to once the next page is shown. */
 let scrollDue;
+/** What to tell the user when this tab shows the page again, if it is left now. */
+let farewell;
 
 /** Schedules one update of the page, however many events arrive before it. */
 function soon() {
@@ -45,7 +47,8 @@ function turn() {
   isDue = false;
   const length = program.turn();
   const text = new Uint8Array(program.memory.buffer, program.output(), length);
-  const { changes, effects } = JSON.parse(new TextDecoder().decode(text));
+  const { changes, effects, ...rest } = JSON.parse(new TextDecoder().decode(text));
+  farewell = rest.farewell;
   const follows = () => [...page.querySelectorAll('[data-follow]')];
   const left = new Set(follows().filter((node) => !isAtEnd(node)));
   for (const [kind, id, ...rest] of changes) change[kind](id, ...rest);
@@ -192,6 +195,7 @@ const perform = {
     field.remove();
   },
   title: ({ title }) => document.title = title,
+  scroll_to_top: () => scrollDue = 0,
 };
 
 /** Repeats a request until the server answers. A status of 500 or more counts as a proxy's answer. Throws if aborted. */
@@ -252,7 +256,12 @@ const valueOf = (node) => node.type === 'checkbox' ? String(node.checked) : node
 for (const event of ['click', 'input', 'change', 'submit', 'cancel']) {
   // Not all of these events bubble, so listen in the capture phase.
   page.addEventListener(event, (happened) => {
-    const node = happened.target.closest(`[data-${event}]`);
+    const { target, detail } = happened;
+    // The first click may have changed the button, or put another one in its place.
+    if (event === 'click' && detail > 1 && target.closest('button')) return happened.preventDefault();
+    // The × of a search field empties it without a change event.
+    const isCleared = event === 'input' && target.type === 'search' && !target.value;
+    const node = target.closest(isCleared ? '[data-input], [data-change]' : `[data-${event}]`);
     if (!node) return;
     if (event !== 'input' && event !== 'change') happened.preventDefault();
     tell('act_on', valueOf(node), ids.get(node));
@@ -325,6 +334,10 @@ const tellVisible = () => tell('set_visible', '', Date.now(), Number(!document.h
 // A page that was opened in the background needs no connection yet.
 if (document.hidden) tellVisible();
 tell('start', location.hash + keptToken(), Date.now(), encode(location.hash).length);
+const FAREWELL = ['sessionStorage', `tripod-farewell ${address('.').pathname}`];
+if (keptAt(FAREWELL)) tell('notify', keptAt(FAREWELL));
+clear(FAREWELL);
+addEventListener('pagehide', () => farewell && withStore(FAREWELL[0], (store) => store.setItem(FAREWELL[1], farewell)));
 noteUse();
 addEventListener('click', noteUse);
 windows?.addEventListener('message', ({ data }) => otherWindows.set(data.id, { ...data, heardAt: performance.now() }));

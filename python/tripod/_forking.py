@@ -87,28 +87,26 @@ def _serve(wanted: Object) -> bool:
         worker.settimeout(None)
         worker.sendall(encode({"ready": wanted | {"forks": True}}) + b"\n")
         while request := _receive(worker):
-            variables, (own_input, answer) = request
+            fork, descriptors = request
+            own_input, answer, *streams = descriptors
             if is_fork := _fork_twice(answer):
                 os.dup2(own_input, 0)
-                os.environ.update(variables)
-            os.close(own_input)
-            os.close(answer)
+                _inheritance.replace_pipes(dict(zip(fork["pipes"], streams, strict=True)))
+                # The programs that a task starts must not take themselves for workers.
+                os.environ.update(it for it in fork["variables"].items() if not it[0].startswith("TRIPOD_WORK"))
+            for descriptor in descriptors:
+                os.close(descriptor)
             if is_fork:
                 return True
     return False
 
 
-def _receive(worker: socket.socket) -> tuple[dict[str, str], list[int]] | None:
-    """A fork's variables and descriptors: its input, and the socket for its ID."""
-    line, descriptors, _, _ = socket.recv_fds(worker, _REQUEST_BYTES, 2)
+def _receive(worker: socket.socket) -> tuple[Object, list[int]] | None:
+    """The request for a fork, and its descriptors: its input, the socket for its ID, and its two streams."""
+    line, descriptors, _, _ = socket.recv_fds(worker, _REQUEST_BYTES, 4)
     while line and not line.endswith(b"\n") and (more := worker.recv(_REQUEST_BYTES)):
         line += more
-    if not line:
-        return None
-    # The programs that a task starts must not take themselves for workers.
-    all_variables = json.loads(line)["fork"]["variables"]
-    variables = {name: it for name, it in all_variables.items() if not name.startswith("TRIPOD_WORK")}
-    return variables, descriptors
+    return (json.loads(line)["fork"], descriptors) if line else None
 
 
 def _fork_twice(answer: int) -> bool:

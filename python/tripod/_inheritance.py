@@ -52,6 +52,14 @@ def flush_texts(objects: list[Any]) -> None:
                 file.flush()
 
 
+def replace_pipes(own: dict[int, int]) -> None:
+    """Gives a fork its `own` descriptors for the pipes with these inodes, also where the program has copied one."""
+    by_target = {f"pipe:[{inode}]": descriptor for inode, descriptor in own.items()}
+    for number, target in _targets().items():
+        if target in by_target:
+            os.dup2(by_target[target], number, inheritable=os.get_inheritable(number))
+
+
 def _targets() -> dict[int, str]:
     found = {}
     for name in os.listdir("/proc/self/fd"):

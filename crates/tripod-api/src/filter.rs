@@ -10,7 +10,7 @@ use crate::limits;
 use crate::{TaskState, Time};
 
 const PARAMETERS: &str =
-    "queue, state, kind, label, added_from, added_before, limit, cursor, search, error";
+    "queue, state, kind, label, added_from, added_before, limit, cursor, search, error, parent";
 
 /// Selects tasks, the newest first. A task must match every field that is set.
 ///
@@ -92,6 +92,9 @@ impl QueryError {
     }
 }
 
+/// Takes the name and value of a parameter, and returns whether it knows that name.
+type TakeParameter<'a> = dyn FnMut(&str, &str) -> Result<bool, QueryError> + 'a;
+
 impl Filter {
     /// Returns the query string, without a question mark. States and labels are repeated:
     /// `state=dead&state=cancelled&label=team:a`.
@@ -123,7 +126,9 @@ impl Filter {
     /// # Errors
     /// [`QueryError`] for the first parameter that is unknown or has an invalid value.
     pub fn from_query(query: &str) -> Result<Self, QueryError> {
-        Self::parse(query, PARAMETERS.trim_end_matches(", search, error"), &mut |_, _| false)
+        Self::parse(query, PARAMETERS.trim_end_matches(", search, error, parent"), &mut |_, _| {
+            Ok(false)
+        })
     }
 
     /// Parses a query string. Each parameter that is not part of a filter is passed to `take`,
@@ -131,7 +136,7 @@ impl Filter {
     fn parse(
         query: &str,
         known: &'static str,
-        take: &mut dyn FnMut(&str, &str) -> bool,
+        take: &mut TakeParameter<'_>,
     ) -> Result<Self, QueryError> {
         let mut filter = Self::default();
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
@@ -162,7 +167,7 @@ impl Filter {
                     filter.cursor =
                         Some(cursor.map_err(|_| wrong(&"write the `next` of a response"))?);
                 }
-                _ if take(&name, &value) => {}
+                _ if take(&name, &value)? => {}
                 _ => return Err(QueryError::Unknown { name: name.into_owned(), known }),
             }
         }
@@ -194,6 +199,8 @@ pub struct TaskQuery {
     /// Only tasks whose last error belongs to the same group as this error text; see
     /// [`ErrorCount`](crate::ErrorCount).
     pub error: Option<String>,
+    /// Only the children of the task with this ID.
+    pub parent: Option<u64>,
 }
 
 impl From<Filter> for TaskQuery {
@@ -213,6 +220,9 @@ impl TaskQuery {
         if let Some(error) = &self.error {
             query.append_pair("error", error);
         }
+        if let Some(parent) = self.parent {
+            query.append_pair("parent", &parent.to_string());
+        }
         query.finish()
     }
 
@@ -222,16 +232,20 @@ impl TaskQuery {
     /// As [`Filter::from_query`].
     pub fn from_query(query: &str) -> Result<Self, QueryError> {
         let mut text = String::new();
-        let mut error = None;
+        let (mut error, mut parent) = (None, None);
         let filter = Filter::parse(query, PARAMETERS, &mut |name, value| {
             match name {
                 "search" => value.clone_into(&mut text),
                 "error" => error = Some(value.to_owned()),
-                _ => return false,
+                "parent" => {
+                    let wrong = |_| QueryError::invalid(name, value, "write the ID of a task");
+                    parent = Some(value.parse().map_err(wrong)?);
+                }
+                _ => return Ok(false),
             }
-            true
+            Ok(true)
         })?;
-        Ok(Self { filter, text, error })
+        Ok(Self { filter, text, error, parent })
     }
 }
 

@@ -54,6 +54,7 @@ mod given;
 pub mod hints;
 mod history;
 mod incident;
+mod kinds;
 pub mod limits;
 mod named_enum;
 mod outline;

@@ -33,6 +33,12 @@ pub struct Preview {
     pub dependents: u32,
     /// The queues whose history has no room for all that would be cancelled.
     pub overflows: Vec<Overflow>,
+    /// The number of other tasks that wait for them as their children.
+    #[serde(default)]
+    pub waiting_parents: u32,
+    /// The other tasks to retry so that their families continue: the highest dead ancestors.
+    #[serde(default)]
+    pub dead_parents: Vec<u64>,
 }
 
 /// What the retention of a queue removes at once if tasks are cancelled, at most.
@@ -73,6 +79,12 @@ impl Preview {
             lines.push(format!("This also cancels {} waiting for them.", count(self.dependents)));
         }
         if action == BulkAction::Cancel {
+            if self.waiting_parents > 0 {
+                lines.push(format!(
+                    "They are children of {}. A parent dies of a cancelled child, unless its code handles that.",
+                    count(self.waiting_parents)
+                ));
+            }
             lines.extend(self.overflows.iter().map(|overflow| overflow.warning(count)));
         }
         lines

@@ -224,6 +224,9 @@ pub struct ScheduleState {
     /// The four times after that.
     #[serde(default)]
     pub later: Vec<Time>,
+    /// How many minutes the zone is ahead of UTC, at `next` and at each later time.
+    #[serde(default)]
+    pub utc_offsets_min: Vec<i32>,
     /// Whether it skips its times.
     #[serde(default)]
     pub is_paused: bool,

@@ -12,6 +12,9 @@ pub struct Summary {
     pub counts: StateCounts,
     /// The errors of their last attempts, the most frequent first; at most 20.
     pub errors: Vec<ErrorCount>,
+    /// Whether there are further errors.
+    #[serde(default)]
+    pub has_more_errors: bool,
     /// What the waiting ones wait for. Each counts once, for its first reason.
     pub reasons: Vec<ReasonCount>,
 }

@@ -83,6 +83,7 @@ pub mod server_state {
     //! | What needs attention? | `GET /v1/incidents` | [`RatedIncidents`] |
     //! | Which queues do workers ask for? | `GET /v1/workers` | [`Workers`] |
     //! | Which workers are there, and what do they run? | `GET /v1/workers/status` | [`WorkerStates`] |
+    //! | Which kinds of tasks fail, or are slow? | `GET /v1/kinds` | [`KindHistory`] |
     //! | Which servers form the cluster? | `GET /v1/cluster` | [`Cluster`] |
     //! | What may the caller do? | `GET /v1/access` | [`Access`] |
     //!
@@ -94,6 +95,7 @@ pub mod server_state {
     pub use crate::incident::{
         Incident, IncidentKind, Incidents, RatedIncident, RatedIncidents, Severity,
     };
+    pub use crate::kinds::{EndedLeases, KindHistory, KindWork};
     pub use crate::problem::ProblemKind;
     pub use crate::worker::{RunningTask, WorkerState, WorkerStates};
 }

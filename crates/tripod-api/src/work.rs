@@ -159,6 +159,32 @@ pub struct Heartbeat {
     pub steps: BTreeMap<String, Box<RawValue>>,
 }
 
+/// Stores what tasks have printed: `POST /v1/leases/output`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct OutputPieces {
+    /// The pieces.
+    #[cfg_attr(feature = "schema", schemars(length(max = limits::CLAIMS_MAX)))]
+    pub claims: Vec<OutputPiece>,
+}
+
+/// A piece of what a task has printed under one lease.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct OutputPiece {
+    /// The ID of the task.
+    pub task: u64,
+    /// The token of the lease.
+    pub token: u64,
+    /// How many bytes the task has printed before these. Bytes that are sent twice are stored once.
+    pub from: u64,
+    /// The bytes in base64, with padding.
+    #[cfg_attr(feature = "schema", schemars(length(max = limits::BODY_BYTES_MAX)))]
+    pub base64: String,
+}
+
 /// Completes tasks: `POST /v1/leases/complete`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

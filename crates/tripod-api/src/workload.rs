@@ -8,10 +8,14 @@ use serde::{Deserialize, Serialize};
 pub struct Workload {
     /// The first 100 running commands, the oldest first.
     pub running: Vec<RunningCommand>,
+    /// How many of the running commands are paused for memory.
+    #[serde(default)]
+    pub paused: u64,
     /// Why the next command does not start, as a phrase; omitted if none waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<String>,
-    /// The time until all commands that are due have ended; omitted if too little is known of one.
+    /// The time until all commands that are due have ended; omitted if too little is known of one,
+    /// or one is paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left: Option<Estimate>,
 }
@@ -33,6 +37,9 @@ pub struct RunningCommand {
     /// How long similar commands took; omitted if none is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_ms: Option<u64>,
+    /// Why it is paused, as a phrase; omitted if it is not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_because: Option<String>,
 }
 
 /// A range of time from now, which holds in nine of ten cases.
@@ -57,6 +64,10 @@ pub struct Run {
     pub done: u64,
     /// The number of commands that have failed.
     pub failed: u64,
+    /// The number of commands that the end of the run has stopped. They are neither done nor
+    /// failed.
+    #[serde(default)]
+    pub unfinished: u64,
     /// The time since the start.
     pub elapsed_ms: u64,
     /// What runs now.
@@ -71,6 +82,12 @@ pub struct Run {
     /// The exit code of `tripod`; omitted until the run has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<u8>,
+    /// The summary that the run has printed; omitted until it has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<String>,
+    /// Whether the run writes a log, which `tripod report` and `tripod why` read.
+    #[serde(default)]
+    pub has_log: bool,
 }
 
 /// A worker of a run on other machines.

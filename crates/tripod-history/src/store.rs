@@ -12,9 +12,9 @@
 //!
 //! A tick appends a row of plain values. At every flush, the rows become a compressed block that
 //! never changes, and small blocks are merged later. Coarser tiers keep real points instead of
-//! averages, so increases stay exact. Values are read with `read`, since truncating a mapped file
-//! would raise a signal. A block file is called `STEP-FIRST-LAST.block`, but the store relies only
-//! on the header, not on the name. The writing process locks the file `lock`.
+//! averages, so increases and peaks stay exact. Values are read with `read`, since truncating a
+//! mapped file would raise a signal. A block file is called `STEP-FIRST-LAST.block`, but the store
+//! relies only on the header, not on the name. The writing process locks the file `lock`.
 //!
 //! # Limits
 //! - Points in a damaged block are lost unless another tier has them.
@@ -164,7 +164,14 @@ impl Store {
         if let Some(Unended { last_ms, columns }) = unended {
             columns.into_iter().for_each(|column| recording.end(column, last_ms.saturating_add(1)));
         }
-        let pipeline = Pipeline { downsamplers, sequences, flushed_ms, flushes: 0, dir_lock };
+        let pipeline = Pipeline {
+            downsamplers,
+            sequences,
+            flushed_ms,
+            flushes: 0,
+            dir_lock,
+            is_off_disk: false,
+        };
         Self {
             config,
             dir,

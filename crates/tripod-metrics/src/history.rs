@@ -131,6 +131,7 @@ pub(crate) struct Recorder {
     /// of that name.
     up: Option<ColumnId>,
     logged: Option<SystemTime>,
+    ticked_ms: i64,
     // Reused for its capacity.
     row: Vec<(ColumnId, f64)>,
 }
@@ -152,12 +153,13 @@ impl Recorder {
         let constant_labels = collector.constant_labels().to_vec();
         let columns = Columns::new(&constant_labels);
         let row = Vec::new();
-        Self { store, constant_labels, columns, up: None, logged: None, row }
+        Self { store, constant_labels, columns, up: None, logged: None, ticked_ms: i64::MIN, row }
     }
 
     /// Appends the numbers of a tick and runs due maintenance.
     pub(crate) fn tick(&mut self, scan: &Scan) {
         let now_ms = unix_ms(scan.time);
+        self.ticked_ms = now_ms;
         self.row.clear();
         self.columns
             .follow(scan, &mut NextRow { store: &self.store, values: &mut self.row, now_ms });
@@ -174,6 +176,13 @@ impl Recorder {
             self.log(scan.time, &error);
         }
         self.maintain(scan.time, Store::maintain);
+    }
+
+    /// Appends a tick out of turn, unless no time has passed since the one before.
+    pub(crate) fn last_tick(&mut self, scan: &Scan) {
+        if unix_ms(scan.time) > self.ticked_ms {
+            self.tick(scan);
+        }
     }
 
     /// Ends all series, and writes everything that is not in a file yet.

@@ -34,8 +34,8 @@ pub struct SamplerBuilder {
 
 /// A thread that samples a collector at a fixed interval, until it is dropped.
 ///
-/// Each sample goes to the history, if there is one, and to the clients of the live stream. Created
-/// by [`MetricsCollector::sampler`].
+/// Each sample goes to the history, if there is one, and to the clients of the live stream.
+/// Dropping it adds a last sample to the history. Created by [`MetricsCollector::sampler`].
 #[derive(Debug)]
 pub struct Sampler {
     #[cfg(feature = "http")]
@@ -114,7 +114,7 @@ impl SamplerBuilder {
                         told.tick();
                         (due, wait) = next_due(due, Instant::now(), interval);
                     }
-                    Err(RecvTimeoutError::Disconnected) => break,
+                    Err(RecvTimeoutError::Disconnected) => break told.record_last(),
                 }
             }
         };
@@ -201,6 +201,14 @@ impl TickConsumers {
         }
         #[cfg(feature = "http")]
         self.live.end();
+    }
+
+    /// Adds what has happened since the last tick to the history.
+    fn record_last(&self) {
+        #[cfg(feature = "history")]
+        if let Some(recorder) = &self.recorder {
+            lock(recorder).last_tick(&self.collector.scan());
+        }
     }
 }
 

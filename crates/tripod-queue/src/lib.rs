@@ -123,7 +123,9 @@ pub use function::Function;
 pub use log::{Damage, LogError, Repaired, Report, TornTail, check};
 pub use open::repair;
 pub use policy::{Policy, Recipient};
-pub use queue::{Answers, DurableQueue, DurableQueueBuilder, Enqueued, LeaseRequest, Reach};
+pub use queue::{
+    Ancestors, Answers, DurableQueue, DurableQueueBuilder, Enqueued, LeaseRequest, Reach,
+};
 pub use remark::Remark;
 pub use shared::{Change, Durability, Lease};
 pub use snapshot::SnapshotError;

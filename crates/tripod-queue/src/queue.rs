@@ -40,7 +40,7 @@ use crate::task::{NewTask, TaskId, TaskInfo, TaskState, whole_ms};
 use crate::telemetry::Telemetry;
 use crate::time::Timestamp;
 use crate::writer::{QueueLog, Writer};
-pub use inspect::Reach;
+pub use inspect::{Ancestors, Reach};
 
 /// The maximum size in bytes of the tasks that one call adds, or of the steps and children that it
 /// saves. A larger batch is refused.

@@ -34,11 +34,19 @@ impl App {
             }
             Action::Select(id) => self.selected.push(id),
             Action::SelectAll => self.select_all(),
+            Action::SelectNone => self.selected.clear(),
             Action::Change(change, target) => self.ask_to_change(change, target),
             Action::Confirm => {
                 if let Some(dialog) = self.dialog.take_if(|dialog| dialog.is_ready()) {
                     self.begin(dialog);
                 }
+            }
+            Action::ConfirmAlone => {
+                if let Some(Dialog { order: ConfirmedAction::Change(bulk), .. }) = &mut self.dialog
+                {
+                    bulk.set_parents(Vec::new());
+                }
+                self.act(Action::Confirm, value);
             }
             Action::Type(field) => {
                 self.dialog.iter_mut().for_each(|dialog| dialog.type_into(field, value.clone()));
@@ -56,7 +64,10 @@ impl App {
             Action::RemoveSchedule(name) => self.dialog = Some(Dialog::remove_schedule(name)),
             Action::TypeQuery => self.draft = value,
             Action::SendQuery => self.set_query(self.draft.clone()),
-            Action::TakeQuery(query) => self.set_query(query),
+            Action::TakeQuery(query) => {
+                self.set_query(query);
+                self.outbox.effects.push(Effect::ScrollToTop);
+            }
             Action::SetMinutes(minutes) if matches!(self.place, Place::Overview(_)) => {
                 self.navigate_to(&Place::Overview(minutes));
             }
@@ -154,14 +165,21 @@ impl App {
     fn tasks_of(&self, change: Change, target: &Target) -> (TaskQuery, Option<Vec<u64>>) {
         let (mut query, tasks) = match (target, &self.place) {
             (Target::Matching(query, _), _) => return (TaskQuery::clone(query), None),
-            (Target::One(id), _) => (TaskQuery::default(), Vec::from_iter(self.data.task(*id))),
-            (Target::Selected, Place::Tasks(query)) => (all_of(query), self.selected_for(change)),
+            (Target::One(id), _) => {
+                let state = self.data.task(*id).map(|task| task.state);
+                let state = state.or_else(|| Some(self.data.relative(*id)?.task.state));
+                (TaskQuery::default(), Vec::from_iter(state.map(|state| (*id, state))))
+            }
+            (Target::Selected, Place::Tasks(query)) => {
+                let tasks = self.selected_for(change).into_iter();
+                (all_of(query), tasks.map(|task| (task.id, task.state)).collect())
+            }
             (Target::Selected, _) => (TaskQuery::default(), Vec::new()),
         };
-        let shown: Vec<_> = tasks.iter().map(|task| task.state).collect();
+        let (ids, shown): (Vec<_>, Vec<_>) = tasks.into_iter().unzip();
         let listed = std::mem::replace(&mut query.filter.states, change.required_states(&shown));
         query.filter.states.retain(|state| listed.is_empty() || listed.contains(state));
-        (query, Some(tasks.iter().map(|task| task.id).collect()))
+        (query, Some(ids))
     }
 
     /// If `answer` lists the tasks for the change that the user has chosen, opens the dialog that
@@ -176,6 +194,13 @@ impl App {
                 self.notify("Nothing is left to change; the tasks have changed meanwhile");
                 self.data.expire();
             }
+            // A retry of one task needs no question, unless its parent is dead.
+            Ok(preview)
+                if matches!((intent.change, &intent.target), (Change::Retry, Target::One(_)))
+                    && preview.dead_parents.is_empty() =>
+            {
+                self.bulk = Some(Bulk::new(intent.change, preview.tasks, &intent.query));
+            }
             Ok(preview) => self.dialog = Some(Dialog::change(intent, preview)),
             Err(problem) => self.notify(problem.detail),
         }
@@ -183,8 +208,11 @@ impl App {
 
     /// Whether a change of one task is harmless enough to need no confirmation.
     fn is_harmless(&self, change: Change, id: u64) -> bool {
+        // A change of a child concerns its parent too.
+        let is_no_child = self.data.relative(id).is_some_and(|it| it.parent.is_none());
         match change {
-            Change::Retry | Change::StartNow => true,
+            Change::StartNow => true,
+            Change::Retry => is_no_child,
             Change::Cancel => {
                 let waiting = self.data.task(id).filter(|task| task.state == TaskState::Queued);
                 let queue = waiting.and_then(|task| self.data.queue(&task.queue));
@@ -193,7 +221,7 @@ impl App {
                 let is_kept = history.is_some_and(|kept| kept.tasks_max > 0 && kept.age_ms > 0);
                 // Tasks that depend on this task would be cancelled with it.
                 let is_alone = self.data.dependents(id).is_some_and(|found| found.tasks.is_empty());
-                is_kept && is_alone
+                is_kept && is_alone && is_no_child
             }
             Change::Delete => false,
         }

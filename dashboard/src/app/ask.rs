@@ -3,17 +3,16 @@
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tripod_api::{
-    Access, Cluster, Dependents, Family, History, Incidents, LastRuns, Queue, Queues, Run,
-    ScheduleStates, Summary, Task, TaskList, TaskQuery, TaskState, Why, WorkerStates, Workers,
-    Workload, is_command_queue,
+    Access, Cluster, Dependents, Family, History, Incidents, KindHistory, LastRuns, Queue, Queues,
+    Relative, Run, ScheduleStates, Summary, Task, TaskList, TaskQuery, TaskState, Why,
+    WorkerStates, Workers, Workload, is_command_queue,
 };
 
 use super::{App, Effect};
 use crate::fetch::{Answer, Fetched};
-use crate::kinds::{self, Kinds};
 use crate::list::List;
-use crate::place::{MINUTES, Place, all_of, in_queue};
-use crate::query::{self, QueryResult};
+use crate::place::{MINUTES, PageParameters, Place, all_of, in_queue};
+use crate::query::{self, QueryResult, Range};
 
 /// How many tasks to list at first, and at most.
 pub(crate) const ROWS: u32 = 100;
@@ -57,19 +56,20 @@ pub(crate) struct Data {
     held: Fetched<TaskList>,
     pub(crate) task: Fetched<Task>,
     history: Fetched<History>,
-    /// Requested only from a server that has no histories.
     pub(crate) why: Fetched<Why>,
     /// The tasks that depend on the shown task.
     pub(crate) dependents: Fetched<Dependents>,
     pub(crate) schedules: Fetched<ScheduleStates>,
     pub(crate) last_runs: Fetched<LastRuns>,
     pub(crate) family: Fetched<Family>,
-    pub(crate) kinds: Fetched<Kinds>,
+    pub(crate) kinds: Fetched<KindHistory>,
     /// The totals of the last minutes before the page was opened.
     pub(crate) earlier: Fetched<QueryResult>,
     /// The totals from the history for a longer time range than the page keeps in memory.
     pub(crate) longer: Fetched<QueryResult>,
     pub(crate) query: Fetched<QueryResult>,
+    /// The present values of the series in `query`.
+    pub(crate) present: Fetched<QueryResult>,
 }
 
 impl Data {
@@ -99,7 +99,8 @@ impl Data {
             || self.family.take(answer)
             || self.kinds.take(answer)
             || self.longer.take(answer)
-            || self.query.take(answer);
+            || self.query.take(answer)
+            || self.present.take(answer);
     }
 
     /// Marks all data that a change of tasks or queues may affect as outdated, so that it is
@@ -154,6 +155,15 @@ impl Data {
         self.summary.answer_to(&summary_path(filter))
     }
 
+    pub(crate) fn kinds(&self, minutes: u32) -> Option<&KindHistory> {
+        self.kinds.answer_to(&kinds_path(minutes))
+    }
+
+    /// The line of a task in the family that is shown.
+    pub(crate) fn relative(&self, id: u64) -> Option<&Relative> {
+        self.family.value()?.relatives.iter().find(|relative| relative.task.id == id)
+    }
+
     pub(crate) fn held(&self, queue: &str) -> Option<&TaskList> {
         self.held.answer_to(&held_path(queue))
     }
@@ -173,6 +183,10 @@ impl Data {
 
 fn task_path(id: u64) -> String {
     format!("v1/tasks/{id}")
+}
+
+fn kinds_path(minutes: u32) -> String {
+    format!("v1/kinds?minutes={minutes}")
 }
 
 fn held_path(queue: &str) -> String {
@@ -282,13 +296,14 @@ impl RequestSender<'_> {
         if matches!(place, Place::Overview(_) | Place::Queue(_)) {
             self.every(5_000.0, &mut data.incidents, "v1/incidents");
         }
+        if data.access.value().is_some_and(|access| access.member.is_some()) {
+            self.every(2_000.0, &mut data.cluster, "v1/cluster");
+        }
+        if matches!(place, Place::Overview(_) | Place::Kinds(_)) {
+            self.every(5_000.0, &mut data.kinds, &kinds_path(place.minutes()));
+        }
         match place {
-            Place::Overview(_) => {
-                self.ask(&mut data.dead, "v1/tasks/summary?state=dead");
-                if data.access.value().is_some_and(|access| access.member.is_some()) {
-                    self.every(2_000.0, &mut data.cluster, "v1/cluster");
-                }
-            }
+            Place::Overview(_) => self.ask(&mut data.dead, "v1/tasks/summary?state=dead"),
             Place::Queues => {}
             Place::Queue(name) => {
                 self.ask(&mut data.summary, &summary_path(&in_queue(name, &[])));
@@ -296,7 +311,10 @@ impl RequestSender<'_> {
                     self.every(5_000.0, &mut data.held, &held_path(name));
                 }
             }
-            Place::Tasks(search) => return self.ask_list(data, search),
+            Place::Tasks(search) => {
+                self.ask_workload(data, has_commands);
+                return self.ask_list(data, search);
+            }
             Place::Task(id) => {
                 let path = task_path(*id);
                 // A worker may report progress.
@@ -320,6 +338,10 @@ impl RequestSender<'_> {
             _ => self.ask(&mut data.queues, "v1/queues"),
         }
         self.every(5_000.0, &mut data.workers, "v1/workers");
+        self.ask_workload(data, has_commands);
+    }
+
+    fn ask_workload(&mut self, data: &mut Data, has_commands: bool) {
         match has_commands {
             true => self.every(2_000.0, &mut data.workload, "v1/commands"),
             false => data.workload = Fetched::default(),
@@ -385,22 +407,19 @@ impl App {
         if has_queries && live.time_ms() != 0 {
             match place {
                 Place::Overview(minutes) => {
-                    sender.once(&mut data.earlier, &query::earlier(MINUTES, server_ms).0);
+                    sender.once(&mut data.earlier, &query::earlier(MINUTES, server_ms).path);
                     if *minutes > MINUTES {
-                        let (path, step) = query::earlier(*minutes, server_ms);
-                        sender.ask_at(&mut data.longer, &minutes.to_string(), &path, step);
+                        let Range { path, stamp } = query::earlier(*minutes, server_ms);
+                        sender.ask_at(&mut data.longer, &minutes.to_string(), &path, stamp);
                     }
                 }
-                Place::Kinds(parameters) if has_tasks => {
-                    let (path, stamp) = kinds::request(live, parameters.minutes);
-                    sender.ask_at(&mut data.kinds, &parameters.minutes.to_string(), &path, stamp);
-                }
-                Place::Metrics(parameters) if !parameters.query.is_empty() => {
-                    // The answer changes whenever the shown time range advances by one step.
-                    let (path, step) =
-                        query::range(&parameters.query, parameters.minutes, server_ms);
-                    let key = format!("{} {}", parameters.minutes, parameters.query);
-                    sender.ask_at(&mut data.query, &key, &path, step);
+                Place::Metrics(PageParameters { query, minutes, .. }) if !query.is_empty() => {
+                    let Range { path, stamp } = query::range(query, *minutes, server_ms);
+                    sender.ask_at(&mut data.query, &format!("{minutes} {query}"), &path, stamp);
+                    if data.query.value().is_some() {
+                        let path = query::present(query, server_ms);
+                        sender.ask_at(&mut data.present, query, &path, server_ms as u64);
+                    }
                 }
                 _ => {}
             }

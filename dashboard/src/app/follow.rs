@@ -1,4 +1,4 @@
-//! Follows the output of the command that is shown.
+//! Follows the output of the task that is shown.
 
 use tripod_api::{Task, Time};
 
@@ -25,7 +25,7 @@ impl AttemptId {
 }
 
 #[derive(Debug)]
-pub(crate) struct CommandOutput {
+pub(crate) struct TaskOutput {
     attempt: AttemptId,
     opened_ms: Option<f64>,
     /// Whether the stream stays open until the command ends.
@@ -45,7 +45,7 @@ pub(crate) enum Flow {
     Ended,
 }
 
-impl CommandOutput {
+impl TaskOutput {
     pub(super) fn push(&mut self, chunk: &[u8]) {
         if self.flow == Flow::Opening {
             (self.flow, self.text) = (Flow::Open, OutputText::default());
@@ -66,14 +66,13 @@ impl CommandOutput {
 }
 
 impl App {
-    /// Opens the output stream of the shown task if it is a command. Closes the stream of any other
-    /// task or attempt.
+    /// Opens the output stream of the shown task. Closes the stream of any other task or attempt.
     pub(super) fn follow_output(&mut self) {
         let task = match self.place {
             Place::Task(id) => self.data.task(id),
             _ => None,
         };
-        let task = task.filter(|task| task.command.is_some() && task.attempts > 0);
+        let task = task.filter(|task| task.command.is_none() || task.attempts > 0);
         let other = self.output.take_if(|output| task.map(AttemptId::of) != Some(output.attempt));
         if other.is_some_and(|output| output.has_stream()) {
             self.outbox.effects.push(Effect::Close { stream: OUTPUT });
@@ -82,7 +81,7 @@ impl App {
         // A paused page reads the output that a running command has written so far, and does not
         // follow it.
         let follows = !self.is_paused() || task.state.is_final();
-        let output = self.output.get_or_insert_with(|| CommandOutput {
+        let output = self.output.get_or_insert_with(|| TaskOutput {
             attempt: AttemptId::of(task),
             opened_ms: None,
             follows,

@@ -17,7 +17,7 @@ pub(super) fn section(app: &App) -> Element {
     if minutes == MINUTES {
         // With the default range, begin at the first known moment. Otherwise the curves of a
         // process that has just started would fill only a sliver at the right edge.
-        span_ms = app.live.past().front().map_or(0, |first| now - first.ms).clamp(60_000, span_ms);
+        span_ms = received(app).next().map_or(0, |first| now - first.ms).clamp(60_000, span_ms);
     }
     let past = past(app, span_ms);
     let timeline = timeline(app, (now - span_ms, now));
@@ -50,15 +50,22 @@ pub(super) fn has_memory(app: &App, past: &VecDeque<Moment>) -> bool {
 }
 
 /// The moments to draw: first the server's history for a long range, then the moments that the page
-/// has received. Of the received moments, only the first of each step is used.
+/// has received. Of these, each step has the one with the most memory, and the last is always used.
 fn past(app: &App, span_ms: i64) -> VecDeque<Moment> {
     let longer = app.data.longer.answer_to(&app.place.minutes().to_string());
     let mut past = VecDeque::from(longer.map(query::moments).unwrap_or_default());
-    let step_ms = query::step(span_ms as f64 / 1000.0, query::STEPS) as i64 * 1000;
-    for moment in app.live.past() {
-        if past.back().is_none_or(|last| last.ms / step_ms < moment.ms / step_ms) {
-            past.push_back(*moment);
-        }
-    }
+    let step_ms = query::step(span_ms as f64 / 1000.0) as i64 * 1000;
+    let known_ms = past.back().map_or(0, |last| last.ms);
+    let received = Vec::from_iter(received(app).filter(|moment| moment.ms > known_ms));
+    let steps = received.chunk_by(|one, next| one.ms / step_ms == next.ms / step_ms);
+    past.extend(steps.filter_map(|step| step.iter().max_by_key(|it| it.memory_bytes as u64)));
+    past.extend(received.last().filter(|last| past.back() != Some(last)));
     past
+}
+
+/// The moments that the page has received, without those of an earlier run at the same address.
+fn received(app: &App) -> impl Iterator<Item = Moment> {
+    let run = app.data.run.value();
+    let start_ms = run.map_or(0, |run| app.live.time_ms() - run.elapsed_ms.cast_signed());
+    app.live.past().iter().copied().filter(move |moment| moment.ms >= start_ms)
 }

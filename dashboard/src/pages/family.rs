@@ -1,8 +1,9 @@
 //! The family of a task as a tree: tasks, their steps, and the child tasks of each step.
 
-use tripod_api::{Relative, StepOutline, TaskState};
+use tripod_api::{Relative, StepOutline, TaskQuery, TaskState};
 
-use super::parts::{error_line, link, state, task_link, time};
+use super::parts::{button, error_line, link, state, task_link, time};
+use crate::action::{Action, Change, Target};
 use crate::app::App;
 use crate::format::{count, many};
 use crate::json;
@@ -25,8 +26,24 @@ pub(super) fn section(app: &App, id: u64) -> Option<Element> {
         block("section", "family")
             .key("family")
             .with(text("h2", if is_alone { "Steps" } else { "Family" }))
+            .all(repair(app, id))
             .all(top.parent.map(|id| block("p", "quiet").text("Below task ").with(task_link(id))))
             .with(element("ul").with(Tree { app, relatives, current: id }.task(top))),
+    )
+}
+
+/// The button that continues the family of a task, if a task above it is dead.
+fn repair(app: &App, id: u64) -> Option<Element> {
+    let above = |it: &&Relative| app.data.relative(it.parent?);
+    let ancestors = std::iter::successors(app.data.relative(id), above).skip(1);
+    let dead = ancestors.filter(|it| it.task.state == TaskState::Dead).last()?.task.id;
+    let retry = Action::Change(Change::Retry, Target::One(dead));
+    let says = " is dead. A retry continues it, and retries its dead children. ";
+    Some(
+        block("p", "repair")
+            .with(link(&format!("Task {dead}"), &Place::Task(dead)))
+            .text(says)
+            .all(app.access().submits.then(|| button(&format!("Retry task {dead}"), retry))),
     )
 }
 
@@ -43,12 +60,12 @@ impl Tree<'_> {
         let line = line.with(text("bdi", &task.kind)).with(state(task.state)).all(folded);
         let steps = (!steps.is_empty()).then(|| {
             let list = element("ul").all(omitted("earlier step").map(remark));
-            list.all(steps.iter().map(|step| self.step(step)))
+            list.all(steps.iter().map(|step| self.step(task.id, step)))
         });
         element("li").key(task.id).with(line.all(error_line(task))).all(steps)
     }
 
-    fn step(&self, step: &StepOutline) -> Element {
+    fn step(&self, parent: u64, step: &StepOutline) -> Element {
         let item = element("li").key(&step.name);
         let line = element("p").with(block("bdi", "step").text(&step.name));
         let saved = time(self.app, step.saved_at);
@@ -59,7 +76,10 @@ impl Tree<'_> {
         let mut line = line.with(saved);
         let mut gone = step.children;
         for own in TaskState::ALL.into_iter().filter(|own| step.counts.of(*own) > 0) {
-            line = line.with(state(own).text(format!(" {}", count(step.counts.of(own).into()))));
+            let mut children = TaskQuery::default();
+            (children.parent, children.filter.states) = (Some(parent), vec![own]);
+            let badge = state(own).text(format!(" {}", count(step.counts.of(own).into())));
+            line = line.with(link("", &Place::Tasks(children)).with(badge));
             gone -= step.counts.of(own);
         }
         let line = line

@@ -49,8 +49,9 @@ pub(super) fn section(app: &App, task: &Task, history: &History) -> Option<Eleme
     let to_ms = end_ms(app, last).max(if waits { app.server_ms() } else { 0 });
     let scale = Scale { from_ms, length_ms: to_ms.saturating_sub(from_ms) };
     let span = format!("{} later", duration(scale.length_ms));
+    let started = format!("Started, {}", app.zone.name(last.started_at.as_ms()));
     let columns =
-        ["#No.", "Outcome", "Worker", "Started", "#Wait before", "#Ran", "#Peak memory", &span];
+        ["#No.", "Outcome", "Worker", &started, "#Wait before", "#Ran", "#Peak memory", &span];
     let mut table = table(&columns);
     // When the task began to wait for the next start; `None` if the starts before that one are no
     // longer kept.

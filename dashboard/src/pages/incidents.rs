@@ -2,8 +2,8 @@
 
 use tripod_api::{Incident, IncidentKind, TaskState};
 
+use super::errors::error_link;
 use super::parts::link;
-use super::tasks::error_link;
 use crate::place::{Place, in_queue};
 use crate::view::{Element, element, text};
 

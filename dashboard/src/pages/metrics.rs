@@ -1,15 +1,18 @@
 //! Every metric, with its value now, and queries over the last hours.
 
+use std::collections::BTreeMap;
+
 use tripod_frames::{Kind, SeriesView};
 
 use super::parts::{button, loading, name_search, number, problem, ranges, table, timeline, wide};
 use crate::action::Action;
 use crate::app::App;
 use crate::format::{self, NONE, count};
+use crate::json::to_json;
 use crate::live::FOLLOWED_MAX;
 use crate::place::PageParameters;
 use crate::plot::{self, Line, Meaning, Unit, plot};
-use crate::query::Curve;
+use crate::query::{self, Curve};
 use crate::view::{Element, Node, block, element, text};
 
 /// How many series to list.
@@ -129,9 +132,14 @@ fn name(app: &App, series: &SeriesView<'_>) -> Node {
     if !app.has_queries() {
         return name.into();
     }
+    let labels = series.labels().map(|(name, value)| format!("{name}={}", to_json(&value)));
+    let labels = Vec::from_iter(labels).join(", ");
+    let selector = if labels.is_empty() { name.to_owned() } else { format!("{name}{{{labels}}}") };
+    // A window that is shorter than a step would miss what happens between the steps.
+    let minutes = (query::span_and_step(app.place.minutes()).1 / 60.0).ceil();
     let query = match series.family.kind {
-        Kind::Counter => format!("rate({name}[1m])"),
-        _ => name.to_owned(),
+        Kind::Counter => format!("rate({selector}[{minutes}m])"),
+        _ => selector,
     };
     button(name, Action::TakeQuery(query)).set("class", "link").into()
 }
@@ -194,25 +202,59 @@ fn answer(app: &App, parameters: &PageParameters) -> Vec<Element> {
     let Some(result) = fetched.value() else {
         return vec![button("Stop", Action::TakeQuery(String::new())), loading()];
     };
-    let curves = result.curves();
-    if curves.is_empty() {
+    let now = app.server_ms() as i64;
+    let present = app.data.present.answer_to(&parameters.query);
+    let present = present.map_or(&[][..], |it| it.curves());
+    let lines = lines(result.curves(), present, now);
+    if lines.is_empty() {
         return vec![block("p", "quiet").text("The query has no result in this range.")];
     }
-    let lines: Vec<Line> = curves
-        .iter()
-        .take(CURVES_MAX)
-        .map(|curve| Line { name: curve.name(), meaning: meaning(curve), points: curve.points() })
-        .collect();
-    let now = app.server_ms() as i64;
-    let range = (now - i64::from(parameters.minutes) * 60_000, now);
-    let is_size = curves.iter().all(|curve| curve.label("__name__").ends_with("_bytes"));
+    let mut curves = result.curves().iter().chain(present);
+    let is_size = curves.all(|curve| curve.label("__name__").ends_with("_bytes"));
     let unit = if is_size { Unit::Bytes } else { Unit::Number };
-    let rows = curves.iter().take(ROWS_MAX).map(|curve| {
-        let last = curve.points().last().map_or(NONE.to_owned(), |(_, value)| unit.format(*value));
-        element("tr").with(element("td").with(text("code", curve.name()))).with(number(last))
+    let rows = lines.iter().take(ROWS_MAX).map(|line| {
+        let last = line.points.last().map_or(NONE.to_owned(), |(_, value)| unit.format(*value));
+        element("tr").with(element("td").with(text("code", &line.name))).with(number(last))
     });
     let values = table(&["Series", "#Last value"]).with(element("tbody").all(rows));
-    vec![plot(&lines, timeline(app, range), unit), wide(values, "Result")]
+    let left_out = block("p", "quiet").text(left_out(parameters, lines.len()));
+    let range = (now - i64::from(parameters.minutes) * 60_000, now);
+    let drawn = plot::largest(lines.into_iter(), CURVES_MAX);
+    vec![plot(&drawn, timeline(app, range), unit), left_out, wide(values, "Result")]
+}
+
+/// A line for each of the `curves`, which ends `now` if its series has a `present` value.
+fn lines(curves: &[Curve], present: &[Curve], now: i64) -> Vec<Line> {
+    let line = |curve: &Curve, latest_ms: i64| {
+        let points = curve.points().into_iter().map(|(ms, value)| (ms.min(latest_ms), value));
+        Line { name: curve.name(), meaning: meaning(curve), points: points.collect() }
+    };
+    let mut lines = BTreeMap::new();
+    let all =
+        curves.iter().map(|it| line(it, now - 1)).chain(present.iter().map(|it| line(it, now)));
+    for Line { name, meaning, points } in all {
+        let empty = || Line { name: name.clone(), meaning, points: Vec::new() };
+        lines.entry(name.clone()).or_insert_with(empty).points.extend(points);
+    }
+    lines.into_values().collect()
+}
+
+/// Says what the plot and the table of so many `series` do not show.
+fn left_out(parameters: &PageParameters, series: usize) -> String {
+    let step = query::span_and_step(parameters.minutes).1;
+    let time = format::duration(step as u64 * 1000);
+    let mut says = match query::peaks_of(&parameters.query, step) {
+        Some(_) => format!("Each point is the highest value within {time}."),
+        None => format!("There is a point every {time}; peaks between them are not drawn."),
+    };
+    if series > CURVES_MAX {
+        says +=
+            &format!(" The plot has the {CURVES_MAX} largest of {} series.", count(series as u64));
+    }
+    if series > ROWS_MAX {
+        says += &format!(" The table has the first {ROWS_MAX}.");
+    }
+    says
 }
 
 fn meaning(curve: &Curve) -> Meaning {

@@ -3,7 +3,7 @@
 use tripod_api::{Incident, IncidentKind, Queue, TaskQuery, TaskState, is_command_queue};
 
 use super::parts::{button, command, figure, link, loading, problem};
-use super::{curves, incidents, members, program, queues, run, tasks, workload};
+use super::{curves, errors, incidents, kinds, members, program, queues, run, workload};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
 use crate::format::{bytes, count, distance, many, number, roughly};
@@ -32,6 +32,7 @@ pub(super) fn page(app: &App) -> Vec<Node> {
         page.push(loading().into());
         return page;
     }
+    page.extend(kinds::worst(app).map(Into::into));
     page.push(figures(app).into());
     let has_memory = curves::has_memory(app, app.live.past());
     page.extend(has_memory.then(|| memory(app.live.memory()).key("memory").into()));
@@ -76,7 +77,7 @@ fn attention(app: &App) -> Option<Element> {
     let errors = errors.iter().take(3).map(|error| {
         element("li")
             .with(text("b", format!("{} × ", count(error.tasks.into()))))
-            .with(tasks::error_link(&dead, &error.error))
+            .with(errors::error_link(&dead, &error.error))
             .text(format!(", last {} ", distance(error.latest_at.as_ms(), app.server_ms())))
             .with(
                 text("a", format!("task {}", error.latest))
@@ -165,6 +166,8 @@ fn figures(app: &App) -> Element {
     let running = taken.map(|taken| (taken - app.live.waiting()).max(0.0));
     let waiting = sum(|queue| queue.counts.queued + queue.counts.blocked);
     let waiting = waiting.map(|waiting| waiting + app.live.waiting());
+    let paused = app.data.workload.value().map_or(0, |workload| workload.paused);
+    let running = (running.unwrap_or_else(|| app.live.running()) - paused as f64).max(0.0);
     let left = app.data.workload.value().and_then(|workload| workload.left.as_ref());
     let left = left.map(|left| {
         figure(
@@ -173,7 +176,8 @@ fn figures(app: &App) -> Element {
         )
     });
     block("dl", "figures")
-        .with(figure("Running", number(running.unwrap_or_else(|| app.live.running()))))
+        .with(figure("Running", number(running)))
+        .all((paused > 0).then(|| figure("Paused", count(paused))))
         .with(figure("Waiting", number(waiting.unwrap_or_else(|| app.live.waiting()))))
         .with(figure("Finished a second", number(last(|moment| moment.finished))))
         .with(figure("Failed attempts a second", number(last(|moment| moment.failed))))

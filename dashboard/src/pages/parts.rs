@@ -56,7 +56,7 @@ pub(super) fn loading() -> Element {
 
 /// An error message that says why some data cannot be shown.
 pub(super) fn problem(problem: &Problem) -> Element {
-    block("p", "problem").set("role", "alert").text(&problem.detail)
+    block("div", "problem").set("role", "alert").all(problem.detail.lines().map(|it| text("p", it)))
 }
 
 /// Shows a time as its distance from now. The exact time appears as a tooltip.

@@ -9,7 +9,7 @@ use super::parts::{
     arguments, button, link, loading, number, problem, table, task_link, wide, worker_name,
 };
 use super::queues::{limits, may_manage, note, pause_button, silence};
-use super::{incidents, tasks, workload};
+use super::{errors, incidents, tasks, workload};
 use crate::action::Action;
 use crate::app::App;
 use crate::format::{count, distance, duration, many};
@@ -40,7 +40,7 @@ pub(super) fn page(app: &App, name: &str) -> Vec<Node> {
         .all(workers)
         .all(app.data.held(name).and_then(|page| held(app, page)))
         .with(rules(queue))
-        .all(summary.and_then(|summary| tasks::errors(app, &all, summary)));
+        .all(summary.and_then(|summary| errors::section(app, &all, summary)));
     vec![title.with(note(queue)).into(), page.into()]
 }
 

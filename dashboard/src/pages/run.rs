@@ -12,15 +12,19 @@ use crate::view::{Element, Node, block, element, text};
 pub(super) fn page(app: &App, run: &Run) -> Vec<Node> {
     let more = if run.is_total_final { "" } else { "+" };
     let elsewhere: u64 = run.machines.iter().map(|machine| machine.running).sum();
+    let paused = run.workload.paused;
     let running = if app.has_ended() { 0 } else { app.live.running() as u64 + elsewhere };
+    let unless_zero = |name, commands: u64| (commands > 0).then(|| figure(name, count(commands)));
     let figures = block("dl", "figures")
         .with(figure("Done", format!("{} of {}{more}", count(run.done), count(run.total))))
         .with(figure("Failed", count(run.failed)))
-        .with(figure("Running", count(running)))
+        .all(unless_zero("Unfinished", run.unfinished))
+        .with(figure("Running", count(running.saturating_sub(paused))))
+        .all(unless_zero("Paused", paused))
         .with(figure("Time", duration(run.elapsed_ms)));
     let page = element("div").with(meter(run.done as f64 / run.total.max(1) as f64)).with(figures);
     let page = match run.exit_code {
-        Some(code) => page.with(conclusion(code)),
+        Some(code) => page.with(conclusion(run, code)),
         None if !run.machines.is_empty() => {
             page.with(machines(run)).with(workload::section(app, &run.workload))
         }
@@ -63,12 +67,13 @@ fn machines(run: &Run) -> Element {
         .with(wide(columns.with(rows), "Machines"))
 }
 
-fn conclusion(exit_code: u8) -> Element {
+fn conclusion(run: &Run, exit_code: u8) -> Element {
     block("section", if exit_code == 0 { "attention calm" } else { "attention" })
         .set("role", "status")
         .with(text("h2", format!("The run has ended with exit code {exit_code}")))
-        .with(command("Make a page of all its commands: ", "tripod report"))
-        .with(command("See what limited it: ", "tripod why"))
+        .all(run.summary.as_ref().map(|summary| text("p", summary)))
+        .all(run.has_log.then(|| command("Make a page of all its commands: ", "tripod report")))
+        .all(run.has_log.then(|| command("See what limited it: ", "tripod why")))
 }
 
 fn failures(run: &Run) -> Option<Element> {

@@ -6,6 +6,7 @@ use super::parts::{button, command, error_line, link, loading, problem, state, t
 use super::queues::{may_manage, queue_link};
 use crate::action::Action;
 use crate::app::App;
+use crate::format::{distance, exact_at};
 use crate::place::Place;
 use crate::view::{Element, Node, block, element, text};
 
@@ -68,15 +69,19 @@ fn last_run(app: &App, schedule: &str) -> Element {
     cell.with(state(task.state)).text(" ").with(added).all(error_line(task))
 }
 
-/// The next time of a schedule. A click on it unfolds the next five times.
+/// The next time of a schedule. A click on it unfolds the next five times, in the schedule's zone.
 fn times(app: &App, schedule: &ScheduleState) -> Element {
     if schedule.is_paused {
         return text("em", "paused");
     }
     let times = std::iter::once(&schedule.next).chain(&schedule.later);
+    let times = times.zip(&schedule.utc_offsets_min);
+    let times = Vec::from_iter(times.map(|(time, minutes)| exact_at(time.as_ms(), *minutes)));
+    let next = text("time", distance(schedule.next.as_ms(), app.server_ms()))
+        .set("title", times.first().cloned().unwrap_or_default());
     let skipped =
         (schedule.skipped > 0).then(|| text("em", format!(" (has skipped {})", schedule.skipped)));
     element("details")
-        .with(element("summary").with(time(app, schedule.next)).all(skipped))
-        .all(times.map(|time| text("div", app.zone.exact(time.as_ms()))))
+        .with(element("summary").with(next).all(skipped))
+        .all(times.into_iter().map(|time| text("div", time)))
 }

@@ -2,16 +2,15 @@
 
 use tripod_api::{ReasonKind, Task};
 
-use super::parts::{
-    button, command, loading, problem, state, task_link, time, verbatim, worker_name,
-};
+use super::parts::{button, command, loading, problem, task_link, time, verbatim, worker_name};
 use super::queues::{queue_link, silence};
-use super::tasks::{may_change, shown_state};
+use super::tasks::{may_change, shown_state, state_badge};
+use super::workload::running;
 use super::{family, history};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
 use crate::app::follow::Flow;
-use crate::format::{bytes, duration};
+use crate::format::{bytes, duration, is_future};
 use crate::json::{self, indented};
 use crate::output::OutputText;
 use crate::view::{Element, Node, block, element, text};
@@ -22,17 +21,9 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
         let rest = app.data.task.problem().map_or_else(loading, problem);
         return vec![title.into(), rest.into()];
     };
-    let mut page = vec![title.with(state(shown_state(task))).into()];
+    let mut page = vec![title.with(state_badge(app, task)).into()];
     if may_change(app, task) {
-        let is_later = task.run_at.as_ms() > app.server_ms();
-        let changes = Change::ALL.into_iter().filter(|change| change.applies_to(task.state));
-        // Offer "Start now" only if the task waits for its start time. It would not help a task
-        // that waits for anything else.
-        let changes = changes.filter(|change| *change != Change::StartNow || is_later);
-        let buttons = changes.map(|change| {
-            button(&change.label(""), Action::Change(change, Target::One(id))).key(change.done())
-        });
-        page.push(block("p", "actions").all(buttons).into());
+        page.push(actions(app, task).into());
     } else if task.command.is_some() && app.access().submits {
         let hint = block("p", "quiet").with(text("code", "tripod dashboard"));
         page.push(
@@ -51,7 +42,10 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
     page.extend(last_error.map(|last| error("Error", last).into()));
     page.extend(family::section(app, id).map(Into::into));
     page.extend(task.command.as_ref().map(|command| section("Command", command.line()).into()));
-    page.extend(app.output.as_ref().map(|output| shown_output(output.flow, &output.text).into()));
+    // Some workers send no output, so there may be no telling whether a task has printed.
+    let output =
+        app.output.as_ref().filter(|it| task.command.is_some() || !it.text.text().is_empty());
+    page.extend(output.map(|output| shown_output(output.flow, &output.text).into()));
     // A command gets no section for its progress, since the list of facts already shows how it is
     // doing.
     let lease = task
@@ -72,6 +66,23 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
     page
 }
 
+/// The buttons that change a task. Starting it has the first place and ending it the second, so
+/// that neither ever appears where the user has just seen the other.
+fn actions(app: &App, task: &Task) -> Element {
+    let (starts, ends) = match task.state.is_final() {
+        true => (Change::Retry, Change::Delete),
+        false => (Change::StartNow, Change::Cancel),
+    };
+    // "Start now" would not help a task that waits for anything but its start time.
+    let helps =
+        |change| change != Change::StartNow || is_future(task.run_at.as_ms(), app.server_ms());
+    block("p", "actions fixed").all([starts, ends].map(|change| {
+        button(&change.label(""), Action::Change(change, Target::One(task.id)))
+            .key(change.done())
+            .flag("disabled", !(change.applies_to(task.state) && helps(change)))
+    }))
+}
+
 fn section(name: &str, content: String) -> Element {
     element("section").key(name).with(text("h2", name)).with(verbatim(&content))
 }
@@ -85,6 +96,8 @@ fn reasons(app: &App, task: &Task) -> Option<Element> {
         let limit = limit.map(|limit| format!("; for the next command, {limit}"));
         reasons.push(text("li", "waits for memory or a processor of the server").all(limit));
     }
+    let paused = running(app, task.id).and_then(|it| it.paused_because.as_ref());
+    reasons.extend(paused.map(|because| text("li", format!("it is paused, because {because}"))));
     if known.iter().any(|reason| reason.kind == ReasonKind::InLine)
         && let Some(ms) = silence(app, &task.queue)
     {
@@ -143,12 +156,7 @@ fn facts(app: &App, task: &Task) -> Element {
     if let Some(peak) = starts.iter().filter_map(|start| start.memory_peak_bytes).max() {
         add("Peak memory", plain(bytes(peak as f64)));
     }
-    let running = app
-        .data
-        .workload
-        .value()
-        .and_then(|now| now.running.iter().find(|own| own.number == task.id));
-    if let Some(running) = running {
+    if let Some(running) = running(app, task.id) {
         let [used, reserved] =
             [running.used_bytes, running.reserved_bytes].map(|own| bytes(own as f64));
         add("Memory", plain(format!("{used} of {reserved} reserved")));

@@ -9,6 +9,7 @@ use tripod_headline::headline;
 use super::parts::{
     arguments, button, link, loading, number, problem, state, table, task_link, time, wide,
 };
+use super::{errors, workload};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
 use crate::app::ask::{ROWS, ROWS_MAX};
@@ -17,6 +18,9 @@ use crate::list::Row;
 use crate::place::{Place, all_of};
 use crate::view::{Element, Node, block, element, text};
 
+/// From this ID on, the column of IDs has to be wider, as after a restore.
+const LONG_ID: u64 = 10_000_000;
+
 pub(super) fn page(app: &App, search: &TaskQuery) -> Vec<Node> {
     let summary = app.data.summary(search);
     let number = search.text.trim_start_matches('#').parse().ok();
@@ -24,6 +28,7 @@ pub(super) fn page(app: &App, search: &TaskQuery) -> Vec<Node> {
         .with(fields(app, search))
         .all(other_filters(app, search))
         .with(states(search, summary.map(|summary| &summary.counts)))
+        .with(errors::above_list(app, search, summary))
         .all(number.map(|id| text("p", "Go to task ").key("number").with(task_link(id))))
         .all(app.data.tasks.problem().map(|error| problem(error).key("problem")));
     page = match app.data.list.rows() {
@@ -36,10 +41,7 @@ pub(super) fn page(app: &App, search: &TaskQuery) -> Vec<Node> {
             page.with(actions).with(list(app, rows))
         }
     };
-    vec![
-        text("h1", "Tasks").into(),
-        page.all(summary.and_then(|summary| errors(app, search, summary))).into(),
-    ]
+    vec![text("h1", "Tasks").into(), page.into()]
 }
 
 /// The page for a link whose filter or task ID cannot be parsed. It says what is wrong with the
@@ -67,7 +69,9 @@ fn list(app: &App, rows: &[Row]) -> Element {
     let has_arguments = rows.iter().any(|row| row.arguments.is_some());
     let mut columns = vec!["", "#Task", "State", "Queue", "Kind", "#Attempts", "Added"];
     columns.extend_from_slice(if has_arguments { &["Arguments", "Note"] } else { &["Note"] });
-    let tasks = table(&columns).flag("data-arguments", has_arguments);
+    let has_long_ids = rows.iter().any(|row| row.task.id >= LONG_ID);
+    let tasks =
+        table(&columns).flag("data-arguments", has_arguments).flag("data-long", has_long_ids);
     let body = element("tbody").all(rows.iter().map(|own| row(app, own, has_arguments)));
     let more = app.data.list.has_more().then(|| match rows.len() < ROWS_MAX as usize {
         true => button("Show more", Action::ShowMore),
@@ -142,6 +146,9 @@ fn other_filters(app: &App, search: &TaskQuery) -> Option<Element> {
     if let Some(error) = &search.error {
         chips.push(chip(format!("error like “{error}”"), &|rest| rest.error = None));
     }
+    if let Some(id) = search.parent {
+        chips.push(chip(format!("children of task {id}"), &|rest| rest.parent = None));
+    }
     (!chips.is_empty()).then(|| {
         block("nav", "states filters").key("filters").set("aria-label", "Filters").all(chips)
     })
@@ -199,7 +206,8 @@ fn actions(app: &App, search: &TaskQuery, summary: &Summary) -> Element {
         0 => "All that match:".to_owned(),
         selected => format!("{} selected:", many(selected, "task")),
     };
-    block("p", "actions").text(about).all(buttons)
+    let clear = (selected > 0).then(|| button("Clear", Action::SelectNone).key("clear"));
+    block("p", "actions").text(about).all(buttons).all(clear)
 }
 
 fn row(app: &App, Row { task, arguments: brief, is_gone }: &Row, has_arguments: bool) -> Element {
@@ -212,7 +220,7 @@ fn row(app: &App, Row { task, arguments: brief, is_gone }: &Row, has_arguments: 
     let start = is_later.then(|| element("span").text(" ").with(time(app, task.run_at)));
     let state = match is_gone {
         true => block("td", "quiet").text("has changed"),
-        false => element("td").with(state(shown_state(task))).all(start),
+        false => element("td").with(state_badge(app, task)).all(start),
     };
     element("tr")
         .key(task.id)
@@ -250,29 +258,10 @@ pub(super) fn shown_state(task: &Task) -> TaskState {
     if waits { TaskState::Queued } else { task.state }
 }
 
-/// The table of the errors with which the tasks have failed, the most frequent error first.
-pub(super) fn errors(app: &App, search: &TaskQuery, summary: &Summary) -> Option<Element> {
-    if summary.errors.is_empty() {
-        return None;
-    }
-    let rows = summary.errors.iter().map(|error| {
-        element("tr")
-            .key(&error.error)
-            .with(number(count(error.tasks.into())))
-            .with(element("td").set("class", "error").with(error_link(search, &error.error)))
-            .with(element("td").with(time(app, error.latest_at)))
-            .with(element("td").with(task_link(error.latest)))
-    });
-    let table = table(&["#Tasks", "Error", "Last", "Last task"]).with(element("tbody").all(rows));
-    Some(element("section").key("errors").with(text("h2", "By error")).with(wide(table, "Errors")))
-}
-
-/// A link to the tasks that match `search` and have this error.
-pub(super) fn error_link(search: &TaskQuery, error: &str) -> Element {
-    let mut search = all_of(search);
-    search.error = Some(error.to_owned());
-    link("", &Place::Tasks(search))
-        .with(text("code", if error.is_empty() { "(blank)" } else { error }))
+/// The badge of a task's state, which also shows that a command is paused.
+pub(super) fn state_badge(app: &App, task: &Task) -> Element {
+    let paused = workload::running(app, task.id).and_then(workload::paused);
+    paused.filter(|_| task.lease.is_some()).unwrap_or_else(|| state(shown_state(task)))
 }
 
 /// Whether the user may change a task.

@@ -2,7 +2,7 @@
 
 use tripod_api::{Estimate, RunningCommand, Workload};
 
-use super::parts::{number, table, task_link, wide};
+use super::parts::{badge, number, table, task_link, wide};
 use crate::app::App;
 use crate::format::{NONE, bytes, duration, roughly};
 use crate::view::{Element, block, element, text};
@@ -14,22 +14,37 @@ pub(super) fn section(app: &App, workload: &Workload) -> Element {
     element("section")
         .key("workload")
         .with(text("h2", "Running commands"))
-        .with(end(app, workload.left.as_ref()))
+        .with(end(app, workload))
         .with(wide(table(&columns).with(rows), "Running commands"))
         .with(block("p", "quiet").all(limit))
 }
 
-fn end(app: &App, left: Option<&Estimate>) -> Element {
-    let Some(&Estimate { earliest_ms, latest_ms }) = left else {
+fn end(app: &App, workload: &Workload) -> Element {
+    if workload.paused > 0 {
+        return block("p", "quiet").text("The end is not known while commands are paused.");
+    }
+    let Some(Estimate { earliest_ms, latest_ms }) = workload.left else {
         return block("p", "quiet").text("The end is not known yet: that takes the whole list, and a finished command of each kind.");
     };
     let at = |ms| app.zone.time_of_day(app.server_ms().saturating_add(ms));
     let range = format!("All done in {} to {}", roughly(earliest_ms), roughly(latest_ms));
     element("p").with(text("b", range)).text(format!(
-        ", between {} and {}",
+        ", between {} and {} {}",
         at(earliest_ms),
-        at(latest_ms)
+        at(latest_ms),
+        app.zone.name(app.server_ms().saturating_add(latest_ms))
     ))
+}
+
+/// The command of the task `id`, if it runs.
+pub(super) fn running(app: &App, id: u64) -> Option<&RunningCommand> {
+    app.data.workload.value()?.running.iter().find(|own| own.number == id)
+}
+
+/// The badge of a paused command.
+pub(super) fn paused(command: &RunningCommand) -> Option<Element> {
+    let because = format!("Paused, because {}", command.paused_because.as_ref()?);
+    Some(badge("badge waiting", "‖", "paused").set("title", because))
 }
 
 fn row(app: &App, command: &RunningCommand) -> Element {
@@ -40,7 +55,7 @@ fn row(app: &App, command: &RunningCommand) -> Element {
     element("tr")
         .key(command.number)
         .with(id)
-        .with(element("td").with(text("code", &command.label)))
+        .with(element("td").with(text("code", &command.label)).all(paused(command)))
         .with(number(duration(command.elapsed_ms)))
         .with(number(command.expected_ms.map_or(NONE.to_owned(), duration)))
         .with(number(bytes(command.used_bytes as f64)))

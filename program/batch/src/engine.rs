@@ -27,6 +27,7 @@ use tripod_text::printable;
 use tripod_text::units::{Elapsed, whole_ms};
 
 use crate::input::Argument;
+use crate::log::event::Delays;
 use crate::log::journal::{Journal, JournalError};
 use crate::output::{
     CommandReport, ConsoleWriter, Displays, FinishedJob, GateCloser, JobResult, OmissionCause,
@@ -200,6 +201,10 @@ impl<'a> Engine<'a> {
             (memory.clone(), executor.sampler()),
             &stderr,
         )?;
+        journal.delays(Delays {
+            delay_ms: whole_ms(options.delay),
+            retry_delay_ms: options.retry_delay.map_or(0, whole_ms),
+        });
         let reporter = Reporter::start(work, reporting, limits, memory, &stderr)?;
         let mut earlier = resumed.take_workers();
         let mut backlog_due = None;
@@ -397,6 +402,8 @@ impl<'a> Engine<'a> {
         };
         let (total, is_total_final) = (total.unwrap_or(self.intake.count), total.is_some());
         let snapshot = self.statistics.progress(&self.executor, self.work.is_task_file());
+        // Nobody knows how long a pause will last.
+        let eta = eta.filter(|_| snapshot.running.iter().all(|it| it.paused_for.is_none()));
         ProgressSnapshot { total, is_total_final, eta, ..snapshot }
     }
 
@@ -406,12 +413,15 @@ impl<'a> Engine<'a> {
         let ProgressSnapshot { total, is_total_final, done, failed, elapsed, eta, .. } =
             self.snapshot();
         let (workload, machines) = self.executor.workload(eta, !self.backlog.is_empty());
+        let unfinished = self.statistics.counts.unfinished;
         tripod_api::Run {
             total,
             is_total_final,
-            done,
+            done: done - unfinished,
             failed,
+            unfinished,
             elapsed_ms: whole_ms(elapsed),
+            has_log: self.journal.exists(),
             workload,
             machines,
             has_texts: true,
@@ -742,7 +752,8 @@ impl Engine<'_> {
         self.interventions.add_result(&report);
         self.statistics.counts.failed_allowed += u64::from(report.is_failure_allowed);
         self.statistics.counts.unfinished += u64::from(report.is_unfinished());
-        if let Some(dashboard) = self.displays.dashboard.as_mut().filter(|_| !report.is_success()) {
+        let has_failed = !report.is_success() && !report.is_unfinished();
+        if let Some(dashboard) = self.displays.dashboard.as_mut().filter(|_| has_failed) {
             dashboard.note_failure(&report);
         }
         if !report.is_success() {
@@ -888,7 +899,12 @@ impl Engine<'_> {
             self.journal.retract(entry);
         }
         let (summary, exit_code) = self.print_summary();
-        let last_state = tripod_api::Run { exit_code: Some(exit_code), ..self.dashboard_state() };
+        let last_state = tripod_api::Run {
+            exit_code: Some(exit_code),
+            elapsed_ms: summary.wall_ms,
+            summary: Some(summary.to_string()),
+            ..self.dashboard_state()
+        };
         if let Err(error) = self.executor.runner.take_unsaved().save() {
             tracing::warn!(%error, "cannot save the learned estimates");
         }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tripod_machine::resources::Uses;
 use tripod_machine::tuning::CLEAN_UP_TIME;
+use tripod_os::process::launch::Redirected;
 use tripod_os::process::template::Template;
 use tripod_os::process::terminal::Terminal;
 use tripod_os::signal::Signal;
@@ -97,6 +98,14 @@ pub trait Preparation: std::fmt::Debug + Send + Sync {
 
 /// Replaces the default way to start and terminate the process of a command.
 pub trait Starter: std::fmt::Debug + Send + Sync {
+    /// Replaces the streams of `child`, also if a template forks it.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    fn redirect(&self, _child: &mut Redirected) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Starts `command`, perhaps with other streams and more variables, on a thread that may block.
     ///
     /// # Errors

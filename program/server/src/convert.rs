@@ -352,13 +352,20 @@ pub(crate) fn settings_from_api(settings: &QueueSettings) -> queue::QueueSetting
 }
 
 pub(crate) fn schedule(info: &ScheduleInfo) -> ScheduleState {
+    let times = Vec::from_iter(info.times().take(5));
+    let zone = jiff::tz::TimeZone::get(&info.zone).ok();
+    let offset = |time: &Timestamp| {
+        let time = jiff::Timestamp::from_millisecond(time.as_ms().cast_signed()).ok()?;
+        Some(zone.as_ref()?.to_offset(time).seconds() / 60)
+    };
     ScheduleState {
         name: info.name.to_string(),
         cron: info.cron.to_string(),
         zone: info.zone.to_string(),
         queue: info.queue.to_string(),
         next: time(info.next),
-        later: info.times().skip(1).take(4).map(time).collect(),
+        utc_offsets_min: times.iter().map_while(offset).collect(),
+        later: times.into_iter().skip(1).map(time).collect(),
         is_paused: info.paused,
         skipped: info.skipped,
     }

@@ -18,13 +18,17 @@ use crate::commands::output_log;
 
 /// The folder with the output of commands.
 pub(crate) const OUTPUT: &str = "output";
+/// The folder with the history of the metrics.
+pub(crate) const HISTORY: &str = "history";
 
+/// The time between two attempts to get the lock of a killed server.
+pub(crate) const LOCK_PAUSE: Duration = Duration::from_millis(20);
 /// How long to wait for the directory's lock if the previous server looks healthy. It may just have
 /// been killed: `kill` returns before its target has been scheduled to handle the signal.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for the directory's lock if the previous server has ended. The system may take
 /// a moment to release the lock.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the directory's lock if the previous server is stopping. It has to answer
 /// its requests, stop its commands and write a snapshot.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -125,6 +129,12 @@ pub(crate) fn make_private(directory: &Path) -> io::Result<MadePrivate> {
         let name = entry?.file_name();
         match name.to_str() {
             Some(OUTPUT) => close_outputs(&folder)?,
+            // Skip a link, as for the output.
+            Some(HISTORY) => {
+                if let Ok(history) = open_folder(&path_of(&folder).join(HISTORY)) {
+                    private::close_to_others(&history)?;
+                }
+            }
             Some(FOLDER) if is_member(directory) => {
                 private::close_to_others(&open_folder(&path_of(&folder).join(FOLDER))?)?;
             }

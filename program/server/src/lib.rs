@@ -13,6 +13,7 @@
 //! | `watchdog` | checks whether the queue can still write to its disk |
 //! | `server` | the state that requests and background tasks share |
 //! | [`members`] | keys, joining and the network of a cluster; Raft is in `tripod::queue::cluster` |
+//! | `worker_output` | stores what the tasks of workers print |
 //! | [`directory`] | the files of a server, and who may read them |
 //! | [`commands`] | runs commands within the memory budget |
 //! | [`access`] | tokens, and what the sender of a request may do |
@@ -49,6 +50,7 @@ mod demand;
 pub mod directory;
 mod error;
 mod gauges;
+mod history;
 mod http;
 mod kinds;
 mod labels;
@@ -65,6 +67,7 @@ mod server;
 mod trouble_cache;
 mod watchdog;
 mod worker;
+mod worker_output;
 
 /// How long to wait if the system has no resources for another connection.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);

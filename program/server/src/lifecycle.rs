@@ -28,18 +28,20 @@ use crate::access::{self, ListenerKind};
 use crate::certificate::{Certificate, RELOAD_EVERY};
 use crate::commands::{CommandSettings, CommandThread};
 use crate::connections::Connections;
-use crate::directory::{self, MadePrivate, OUTPUT};
+use crate::directory::{self, LOCK_PAUSE, MadePrivate, OUTPUT};
 use crate::gauges;
+use crate::history::{self, History};
 use crate::http::openapi;
 use crate::http::route::Route;
 use crate::kinds::AskedKinds;
 use crate::members::{self, MemberError, Membership, Secret, known_directories};
 use crate::memory::BodyBudgets;
 use crate::peaks::Peaks;
-use crate::routes::{self, RequestHandler, history};
+use crate::routes::{self, RequestHandler};
 use crate::server::Server;
 use crate::trouble_cache::Troubles;
 use crate::watchdog;
+use crate::worker_output::{self, WorkerOutput};
 use crate::{ServeError, ServerOptions, demand, worker};
 use listeners::{ConnectionContext, Listeners, listener_kind};
 use signals::ServerSignals;
@@ -47,9 +49,6 @@ use signals::ServerSignals;
 mod joining;
 mod listeners;
 mod signals;
-
-/// The time between two attempts to get the lock of a killed server.
-const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long after `--stop-timeout` a stopping server still waits for open requests to be answered,
 /// and for the results of its commands to be recorded. Then it logs a warning, and closes the queue
@@ -251,10 +250,11 @@ fn create_server(
         queue,
         membership,
         peaks: Peaks::register(&metrics),
-        sampler: history::record(&metrics),
+        history: History::start(&options.directory, &metrics),
         tokens,
         metrics,
         commands,
+        worker_output: WorkerOutput::new(output.join("workers"), worker_output::BYTES_MAX),
         output,
         url: OnceLock::new(),
         openapi: openapi::document(routes).to_string(),
@@ -297,6 +297,10 @@ async fn start(
     tokio::spawn(worker::work(Arc::clone(server), is_prepared, shutdown_guard));
     tokio::spawn(worker::sweep_output(Arc::clone(server)));
     tokio::spawn(worker::orphans::watch(Arc::clone(server)));
+    if let Some(History { store, .. }) = &server.history {
+        let yielding = history::yield_disk(Arc::clone(store), server.queue.clone());
+        tokio::spawn(server.shutdown.clone().run_until_cancelled_owned(yielding));
+    }
     tokio::spawn(follow_tokens(Arc::clone(server)));
     all_closed
 }
@@ -356,6 +360,7 @@ async fn stop(
     if let Err(error) = directory::forget_server(&options.directory) {
         tracing::warn!(%error, "the next server will kill the background processes of commands");
     }
+    server.history.iter().for_each(History::stop);
     server.queue.close().await;
 }
 

@@ -46,6 +46,7 @@ mod schedules;
 mod steps;
 mod tasks;
 mod why;
+mod worker_output;
 mod workers;
 
 pub(crate) fn all() -> Vec<Arc<Route>> {
@@ -62,12 +63,14 @@ pub(crate) fn all() -> Vec<Arc<Route>> {
         why::routes(),
         members::routes(),
         output::routes(),
+        worker_output::routes(),
         workers::routes(),
         functions::routes(),
         backup::routes(),
         events::routes(),
         preview::routes(),
         incidents::routes(),
+        history::routes(),
     ];
     all.into_iter().flatten().map(Route::allowing_stale).map(Arc::new).collect()
 }

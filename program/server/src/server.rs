@@ -8,9 +8,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tripod::MetricsCollector;
-use tripod::metrics::Sampler;
-use tripod::queue::DurableQueue;
 use tripod::queue::cluster::Cluster;
+use tripod::queue::{DurableQueue, TaskId, TaskState};
 use tripod_api::{COMMAND_QUEUE, Problem, command_queue_of};
 
 use crate::access::tokens::Tokens;
@@ -18,12 +17,14 @@ use crate::certificate::Certificate;
 use crate::commands::CommandThread;
 use crate::connections::Connections;
 use crate::demand::Demands;
+use crate::history::History;
 use crate::kinds::AskedKinds;
 use crate::members::Membership;
 use crate::memory::BodyBudgets;
 use crate::peaks::Peaks;
 use crate::roster::Roster;
 use crate::trouble_cache::Troubles;
+use crate::worker_output::WorkerOutput;
 
 /// The state of the server that requests and background tasks share.
 #[derive(Debug)]
@@ -33,12 +34,13 @@ pub(crate) struct Server {
     pub(crate) membership: Option<Arc<Membership>>,
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) metrics: MetricsCollector,
-    /// Records the metrics, and streams them to dashboards; `None` if it could not be started.
-    pub(crate) sampler: Option<Sampler>,
+    /// `None` if the recording could not be started.
+    pub(crate) history: Option<History>,
     /// Runs the command tasks.
     pub(crate) commands: CommandThread,
     /// The folder with the output of commands.
     pub(crate) output: PathBuf,
+    pub(crate) worker_output: WorkerOutput,
     pub(crate) connections: Connections,
     /// `None` without TLS.
     pub(crate) certificate: Option<Arc<Certificate>>,
@@ -62,6 +64,11 @@ pub(crate) struct Server {
 }
 
 impl Server {
+    pub(crate) fn history(&self) -> Result<&History, Problem> {
+        let missing = || crate::problems::unavailable("the server cannot record its metrics");
+        self.history.as_ref().ok_or_else(missing)
+    }
+
     pub(crate) fn cluster(&self) -> Option<&Cluster> {
         self.membership.as_ref().map(|membership| &membership.cluster)
     }
@@ -87,6 +94,14 @@ impl Server {
     /// it.
     pub(crate) fn disk_free_bytes(&self) -> Option<u64> {
         Some(tripod_os::disk::capacity(self.output.parent()?)?.free_bytes)
+    }
+
+    pub(crate) fn state_of(&self, task: u64) -> Option<TaskState> {
+        self.queue.look(|table| Some(table.state_of(TaskId::new(task))?.1))
+    }
+
+    pub(crate) fn has_succeeded(&self, task: u64) -> bool {
+        self.state_of(task) == Some(TaskState::Succeeded)
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

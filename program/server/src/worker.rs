@@ -236,10 +236,7 @@ fn start(
     shutdown_guard: mpsc::Sender<Infallible>,
 ) -> JoinHandle<()> {
     let submitted = command_of(&lease.task).map(|mut command| {
-        // Only the lease of a task with one attempt is tentative.
-        if lease.task.attempts_max == 1 {
-            tokio::spawn(permit_start(Arc::clone(server), lease.claim, command.ask_before_start()));
-        }
+        tokio::spawn(permit_start(Arc::clone(server), lease.claim, command.ask_before_start()));
         server.commands.run(command)
     });
     let server = Arc::clone(server);

@@ -11,6 +11,7 @@
 //! | `estimates` | says what a task needs, by its hints and by the peaks of its kind |
 //! | `code` | notices a deploy |
 //! | `process`, `protocol` | start a process, and exchange lines of JSON with it |
+//! | `streams` | reads what a process prints |
 //! | `server` | sends requests, renews leases, and delivers reports |
 #![allow(
     missing_docs,
@@ -35,6 +36,7 @@ mod process;
 mod protocol;
 mod rules;
 mod server;
+mod streams;
 mod time_slice;
 mod worker;
 

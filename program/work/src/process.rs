@@ -3,12 +3,14 @@
 //! Unlike an additional descriptor, standard input passes through `npm`, `uv` and shell scripts.
 //! Standard output stays free for whatever the program prints.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, PipeWriter};
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::pin::pin;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -18,6 +20,7 @@ use tokio::net::unix::OwnedReadHalf;
 use tokio::sync::mpsc::{self, UnboundedSender};
 use tripod::Priority;
 use tripod_machine::resources::Uses;
+use tripod_os::process::launch::Redirected;
 use tripod_os::process::template::Template;
 use tripod_os::signal::Signal;
 use tripod_runner::command::{FinishedCommand, Output, Program, Spec, Starter, Stream};
@@ -27,6 +30,7 @@ use crate::WorkOptions;
 use crate::protocol::{
     self, FORK_VARIABLE, LINE_BYTES_MAX, ProcessMessage, TaskFailure, VARIABLES,
 };
+use crate::streams::{OwnOutput, Pipe};
 
 /// The time between SIGTERM and SIGKILL.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(3);
@@ -37,12 +41,15 @@ const LAST_LINES_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) enum ProcessEvent {
     Line(Result<ProcessMessage, TaskFailure>),
+    /// Bytes of standard output or standard error. They come before any line that the process has
+    /// written after them.
+    Printed(Vec<u8>),
     /// A line of plain text that the process has written while it crashed, such as a part of a
     /// stack trace.
     LastWords(String),
     /// The process has ended. This event comes after all its lines.
     Ended {
-        result: Box<Result<FinishedCommand<Inherited>, NoResult>>,
+        result: Box<Result<FinishedCommand<NoOutput>, NoResult>>,
         has_read_all: bool,
     },
 }
@@ -52,6 +59,8 @@ pub(crate) struct Channel {
     socket: UnixStream,
     lines: UnboundedSender<String>,
     unwritten: Arc<AtomicUsize>,
+    /// The inodes of the pipes for standard output and standard error.
+    pipes: [u64; 2],
 }
 
 /// How a process comes into being.
@@ -63,19 +72,30 @@ pub(crate) enum ProcessOrigin {
     ForkOf(Arc<Template>),
 }
 
-/// Lets a process write directly to the worker's standard output and standard error.
 #[derive(Debug)]
-pub(crate) struct Inherited;
+struct ProcessStarter {
+    origin: ProcessOrigin,
+    streams: [PipeWriter; 2],
+}
 
-impl Output for Inherited {
+/// The runner gets no output, since the worker has to empty the pipes at the end of each task.
+#[derive(Debug)]
+pub(crate) struct NoOutput;
+
+impl Output for NoOutput {
     fn append(&mut self, _: Stream, _: &[u8]) -> io::Result<()> {
         Ok(())
     }
 }
 
-impl Starter for ProcessOrigin {
+impl Starter for ProcessStarter {
+    fn redirect(&self, child: &mut Redirected) -> io::Result<()> {
+        (child.stdout, child.stderr) = (self.streams[0].try_clone()?, self.streams[1].try_clone()?);
+        Ok(())
+    }
+
     fn spawn(&self, mut command: Command) -> io::Result<Child> {
-        command.stdout(Stdio::inherit()).stderr(Stdio::inherit()).spawn()
+        command.spawn()
     }
 
     fn shares_process_group(&self) -> bool {
@@ -83,7 +103,7 @@ impl Starter for ProcessOrigin {
     }
 
     fn template(&self) -> Option<&Template> {
-        if let Self::ForkOf(template) = self { Some(template) } else { None }
+        if let ProcessOrigin::ForkOf(template) = &self.origin { Some(template) } else { None }
     }
 
     fn stop_signals(&self) -> &[(Signal, Duration)] {
@@ -97,6 +117,7 @@ impl Channel {
     pub(crate) fn open(
         runner: &mut Runner,
         options: &WorkOptions,
+        own_output: &OwnOutput,
         number: u64,
         origin: ProcessOrigin,
         (bytes, priority): (u64, Priority),
@@ -109,10 +130,12 @@ impl Channel {
         let mut need = CommandNeed::of_warm_start(bytes);
         // A template is never paused, is killed last, and does not count as a job.
         need.is_service = matches!(origin, ProcessOrigin::ProgramAsTemplate);
+        let (pipes, streams) = own_output.pipes()?;
+        let inodes = [inode(&streams[0])?, inode(&streams[1])?];
         let ended = runner.submit(
-            spec(options, number, origin, priority, theirs.into()),
+            spec(options, number, ProcessStarter { origin, streams }, priority, theirs.into()),
             &need,
-            Inherited,
+            NoOutput,
             |_| {},
         );
         let (lines, mut unsent) = mpsc::unbounded_channel::<String>();
@@ -125,10 +148,16 @@ impl Channel {
                 left.fetch_sub(1, Ordering::Relaxed);
             }
         });
+        let tell = move |event| drop(events.send((number, event)));
+        for pipe in &pipes {
+            let (pipe, tell) = (Arc::clone(pipe), tell.clone());
+            tokio::spawn(
+                async move { pipe.follow(|bytes| tell(ProcessEvent::Printed(bytes))).await },
+            );
+        }
         tokio::spawn(async move {
-            let tell = |event| drop(events.send((number, event)));
             let mut ended = pin!(ended);
-            let mut read = pin!(read_lines(reader, tell));
+            let mut read = pin!(read_lines(reader, &pipes, &tell));
             let (result, read) = tokio::select! {
                 read = &mut read => (ended.await, Ok(read)),
                 result = &mut ended => (result, tokio::time::timeout(LAST_LINES_WITHIN, read).await),
@@ -136,9 +165,10 @@ impl Channel {
             // A read error means that the process has not read all its input: Linux resets a socket
             // that is closed with unread data.
             let has_read_all = !matches!(read, Ok(Err(_)));
+            let _ = tokio::time::timeout(LAST_LINES_WITHIN, drain(&pipes, &tell)).await;
             tell(ProcessEvent::Ended { result: Box::new(result), has_read_all });
         });
-        Ok(Self { socket, lines, unwritten })
+        Ok(Self { socket, lines, unwritten, pipes: inodes })
     }
 
     pub(crate) fn send(&self, message: &impl serde::Serialize) {
@@ -147,7 +177,7 @@ impl Channel {
     }
 
     pub(crate) fn as_template(&self) -> io::Result<Template> {
-        self.socket.try_clone().map(Template::new)
+        Ok(Template::new(self.socket.try_clone()?, self.pipes))
     }
 
     /// Whether all lines have been written to the socket. False if the process had gone before a
@@ -162,12 +192,27 @@ impl Channel {
     }
 }
 
-async fn read_lines(reader: OwnedReadHalf, tell: impl Fn(ProcessEvent)) -> io::Result<()> {
+fn inode(pipe: &PipeWriter) -> io::Result<u64> {
+    Ok(File::from(OwnedFd::from(pipe.try_clone()?)).metadata()?.ino())
+}
+
+async fn drain(pipes: &[Arc<Pipe>], tell: impl Fn(ProcessEvent)) {
+    for pipe in pipes {
+        pipe.drain(|bytes| tell(ProcessEvent::Printed(bytes))).await;
+    }
+}
+
+async fn read_lines(
+    reader: OwnedReadHalf,
+    pipes: &[Arc<Pipe>],
+    tell: impl Fn(ProcessEvent),
+) -> io::Result<()> {
     let mut reader = BufReader::new(reader);
     let mut has_last_words = false;
     loop {
         let mut line = Vec::new();
         (&mut reader).take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line).await?;
+        drain(pipes, &tell).await;
         let is_whole = line.ends_with(b"\n") || line.len() > LINE_BYTES_MAX;
         if has_last_words && is_whole && !line.starts_with(b"{") {
             tell(ProcessEvent::LastWords(String::from_utf8_lossy(&line).into_owned()));
@@ -190,13 +235,13 @@ async fn read_lines(reader: OwnedReadHalf, tell: impl Fn(ProcessEvent)) -> io::R
 fn spec(
     options: &WorkOptions,
     number: u64,
-    origin: ProcessOrigin,
+    starter: ProcessStarter,
     priority: Priority,
     input: OwnedFd,
 ) -> Spec {
     let name = options.words[0].clone();
     let arguments = options.words[1..].to_vec();
-    let fork = matches!(origin, ProcessOrigin::ProgramAsTemplate).then_some(FORK_VARIABLE);
+    let fork = matches!(starter.origin, ProcessOrigin::ProgramAsTemplate).then_some(FORK_VARIABLE);
     let own = VARIABLES.into_iter().chain(fork).map(|(name, value)| (name.into(), value.into()));
     Spec {
         number,
@@ -216,6 +261,6 @@ fn spec(
         cancel_grace: Some(STOP_GRACE),
         ends_whole: true,
         preparation: None,
-        starter: Some(Arc::new(origin)),
+        starter: Some(Arc::new(starter)),
     }
 }

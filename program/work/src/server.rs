@@ -4,6 +4,7 @@
 //! No request holds up the worker. Each runs as a task, and its end is a [`ServerEvent`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
@@ -15,9 +16,11 @@ use tripod_api::{Claim, Outcomes, RawValue};
 use tripod_client::Client;
 
 use crate::protocol::{TaskFailure, WaitRequest};
+pub(crate) use output::TaskOutput;
 pub(crate) use reports::ReportReply;
 use reports::Reports;
 
+mod output;
 mod reports;
 
 /// The longest pause between the answer to one heartbeat and the next heartbeat. Heartbeats also
@@ -27,8 +30,11 @@ const HEARTBEAT_EVERY_MAX: Duration = Duration::from_secs(1);
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The approximate size of one task's report in a request, without its result.
 const CLAIM_BYTES: usize = 128;
-/// While this many bytes of results wait to be sent, no more tasks are leased.
+/// While this many bytes of results wait to be sent, no more tasks are leased. While as much
+/// output waits, only the end of further output is kept.
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
+/// How long the output of running tasks is gathered, unless it fills a request.
+const OUTPUT_EVERY: Duration = Duration::from_millis(200);
 const REQUESTS_MAX: usize = 256;
 
 /// How an attempt has ended.
@@ -56,6 +62,7 @@ pub(crate) enum ServerEvent {
     Saved(Claim, ReportReply),
     /// The leases were renewed, except for these tasks, which have to stop.
     Renewed(Vec<Claim>),
+    OutputSent,
     Completed(Vec<Claim>),
     Returned(Vec<Claim>),
     Reported(Claim),
@@ -77,6 +84,8 @@ pub(crate) struct Server {
     heartbeat_every: Duration,
     /// When the next heartbeat is due; `None` while one is in flight.
     heartbeat_due: Option<Instant>,
+    /// When the output of running tasks may be sent next; `None` while it is being sent.
+    output_due: Option<Instant>,
     /// The leases that the next heartbeat renews, however young they are.
     overdue: BTreeSet<(u64, u64)>,
 }
@@ -89,7 +98,7 @@ impl Server {
     pub(crate) fn new(client: Client, lease: Duration) -> Self {
         let requests = Requests::new(client, None);
         Self {
-            reports: Reports { requests: requests.clone(), lease },
+            reports: Reports { requests: requests.clone(), lease, output: Arc::default() },
             requests,
             pending: JoinSet::new(),
             held: BTreeMap::new(),
@@ -99,6 +108,7 @@ impl Server {
             returning: 0,
             heartbeat_every: HEARTBEAT_EVERY_MAX.min(lease / 5),
             heartbeat_due: Some(Instant::now()),
+            output_due: Some(Instant::now()),
             overdue: BTreeSet::new(),
         }
     }
@@ -113,6 +123,7 @@ impl Server {
                 self.held.extend(leases.iter().map(|it| ((it.task, it.token), now)))
             }
             ServerEvent::Renewed(_) => self.heartbeat_due = Some(now + self.heartbeat_every),
+            ServerEvent::OutputSent => self.output_due = Some(now + OUTPUT_EVERY),
             ServerEvent::Completed(claims) => {
                 self.is_completing = false;
                 self.forget(claims);
@@ -143,6 +154,7 @@ impl Server {
     pub(crate) fn may_lease(&self) -> bool {
         self.returning == 0
             && self.backlog_bytes < BACKLOG_BYTES_MAX
+            && self.reports.output.bytes() < BACKLOG_BYTES_MAX
             && self.pending.len() < REQUESTS_MAX
     }
 
@@ -175,7 +187,7 @@ impl Server {
     }
 
     pub(crate) fn begin(&mut self, lease: Box<Lease>) {
-        let Reports { requests, lease: duration } = self.reports.clone();
+        let Reports { requests, lease: duration, .. } = self.reports.clone();
         self.pending.spawn(async move {
             let may_begin = requests.begin(lease.claim(), duration).await;
             ServerEvent::Begun(lease, may_begin)
@@ -271,13 +283,22 @@ impl Server {
         }
     }
 
+    pub(crate) fn add_output(&self, claim: Claim, output: &mut TaskOutput, bytes: &[u8]) {
+        self.reports.output.add(claim, output, bytes);
+    }
+
+    /// Must be called before the report that ends the lease.
+    pub(crate) fn finish_output(&self, claim: Claim, output: &mut TaskOutput) {
+        self.reports.output.finish(claim, output);
+    }
+
     /// Asks the server soon whether a task may go on.
     pub(crate) fn ask_about(&mut self, claim: Claim) {
         self.overdue.insert((claim.task, claim.token));
     }
 
     /// Sends the next batch of waiting results to the server, unless a batch is already in flight.
-    /// Also renews the leases if a heartbeat is due.
+    /// Also sends output and renews the leases, if that is due.
     pub(crate) fn flush(&mut self, now: Instant) {
         if !self.is_completing && !self.completions.is_empty() {
             let reports = self.reports.clone();
@@ -293,6 +314,15 @@ impl Server {
             (self.is_completing, self.backlog_bytes) = (true, self.backlog_bytes - bytes);
             self.pending
                 .spawn(async move { ServerEvent::Completed(reports.complete(batch).await) });
+        }
+        let unsent_bytes = self.reports.output.bytes();
+        let is_due = |due: &mut Instant| now >= *due || unsent_bytes >= BATCH_BYTES_MAX;
+        if unsent_bytes > 0 && self.output_due.take_if(is_due).is_some() {
+            let reports = self.reports.clone();
+            self.pending.spawn(async move {
+                reports.send_output().await;
+                ServerEvent::OutputSent
+            });
         }
         if self.heartbeat_due.take_if(|due| now >= *due || !self.overdue.is_empty()).is_some() {
             let overdue = std::mem::take(&mut self.overdue);

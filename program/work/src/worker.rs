@@ -23,6 +23,7 @@ use crate::estimates::{Estimates, TaskFacts};
 use crate::process::{ProcessEvent, STOP_GRACE};
 use crate::protocol::{Abilities, Crash};
 use crate::server::{Server, ServerEvent};
+use crate::streams::OwnOutput;
 use crate::{WorkError, WorkOptions};
 use declaring::Declaring;
 use forking::TemplateProcess;
@@ -49,6 +50,7 @@ struct Worker {
     name: String,
     runner: Runner,
     server: Server,
+    own_output: OwnOutput,
     estimates: Estimates,
     saves: JoinSet<()>,
     /// The queues and kinds that the newest process can handle; empty until a process is ready.
@@ -112,6 +114,7 @@ pub async fn run(options: WorkOptions, signals: OwnedFd) -> Result<(), WorkError
     }
     table::kill_all_descendants();
     worker.save_estimates();
+    let _ = tokio::time::timeout(LAST_REPORTS_WITHIN, worker.own_output.flush()).await;
     worker.saves.join_all().await;
     worker.error.map_or(Ok(()), Err)
 }
@@ -142,6 +145,7 @@ impl Worker {
             ),
             runner,
             options,
+            own_output: OwnOutput::start()?,
             saves: JoinSet::new(),
             abilities: Abilities::default(),
             processes: BTreeMap::new(),
@@ -236,7 +240,10 @@ impl Worker {
             ServerEvent::Renewed(stopping) => {
                 stopping.into_iter().for_each(|claim| self.cancel(claim))
             }
-            ServerEvent::Completed(_) | ServerEvent::Returned(_) | ServerEvent::Reported(_) => {}
+            ServerEvent::OutputSent
+            | ServerEvent::Completed(_)
+            | ServerEvent::Returned(_)
+            | ServerEvent::Reported(_) => {}
         }
     }
 

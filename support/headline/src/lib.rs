@@ -45,17 +45,20 @@ fn is_indented(line: &str) -> bool {
 }
 
 /// Finds the error in a Python traceback. Each exception follows its frames, and causes come first.
-/// An exception group comes before its members, and all its lines begin with `|`.
+/// An exception group comes before its members, and all its lines begin with `|`. An exception
+/// whose message is another traceback, as that of a failed child task, comes before its cause too.
 fn python<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     let mut frame = None;
     let mut cause = None;
     let mut last = None;
+    let mut quoting = None;
     for line in lines.iter().filter(|line| **line != LEFT_OUT && !line.starts_with("[cut: ")) {
         let in_group = line.trim_start().strip_prefix("| ");
         let line = in_group.unwrap_or(line);
         if is_indented(line) {
             frame = Some(line).filter(|line| line.trim_start().starts_with("File \"")).or(frame);
         } else if frame.take().is_some() {
+            quoting = quoting.or(line.strip_suffix(": Traceback (most recent call last):"));
             let is_member = in_group.is_some() && last.is_some_and(|(_, is_group)| is_group);
             if !is_member {
                 cause = cause.or(last.map(|(earlier, _)| earlier));
@@ -64,6 +67,9 @@ fn python<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
                 cause = Some(line);
             }
         }
+    }
+    if let Some(outer) = quoting {
+        return Some((outer, last.map(|(line, _)| line).filter(|line| !line.starts_with(outer))));
     }
     // If the traceback has lost its end, use its last frame, which at least shows where the error
     // was.

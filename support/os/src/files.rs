@@ -20,6 +20,17 @@ pub fn unread_bytes(descriptor: impl AsFd) -> u64 {
     rustix::io::ioctl_fionread(descriptor).unwrap_or(0)
 }
 
+/// Reads what a pipe holds now, without waiting for more. It must have no other reader.
+///
+/// # Errors
+/// If the read fails.
+pub fn read_unread(pipe: impl AsFd) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; unread_bytes(&pipe) as usize];
+    let len = rustix::io::read(pipe, &mut bytes[..])?;
+    bytes.truncate(len);
+    Ok(bytes)
+}
+
 /// Creates a file without a path: on Linux in memory, elsewhere in the directory for temporary
 /// files.
 pub fn nameless() -> io::Result<File> {

@@ -1,11 +1,14 @@
 //! Determines which limit kept more commands from running, for each moment of a run.
 
+use std::time::Duration;
+
 use serde::Serialize;
 
 use tripod_batch::log::machines::MachineCapacity;
 use tripod_batch::log::timeline::{AttemptSpan, QueueLength};
 use tripod_batch::log::{RunLog, RunStatus};
 use tripod_batch::output::Summary;
+use tripod_text::units::Elapsed;
 
 /// The time that starting a command may take. A job slot that is free for a shorter time counts as
 /// taken, and a command's shorter waits are left out of the text.
@@ -23,6 +26,8 @@ pub(super) enum LimitingFactor {
     Memory,
     /// Other commands of the machine held the memory, or a resource was taken.
     Others,
+    /// `--delay` kept two starts apart, or `--retry-delay` held a retry back.
+    Delay,
     /// There was room, but results had to be written first, or the system lacked a resource.
     Output,
     /// No worker had arrived, or commands waited for the lease of a lost worker to expire.
@@ -41,6 +46,8 @@ pub(super) struct LimitTimes {
     pub(super) processors_ms: u64,
     pub(super) memory_ms: u64,
     pub(super) others_ms: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) delay_ms: u64,
     pub(super) output_ms: u64,
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) workers_ms: u64,
@@ -56,6 +63,14 @@ fn is_zero(ms: &u64) -> bool {
 pub(super) fn processor_percent(log: &RunLog) -> u64 {
     let busy_ms: u64 = log.timeline.attempts.iter().map(|attempt| attempt.wall_ms.get()).sum();
     log.timeline.processor_ms * 100 / busy_ms.max(1)
+}
+
+/// The options with which the user has asked for waits, such as `--delay 1s`.
+pub(super) fn delay_options(log: &RunLog) -> String {
+    let all = [("--delay", log.delays.delay_ms), ("--retry-delay", log.delays.retry_delay_ms)];
+    let given = all.into_iter().filter(|(_, ms)| *ms > 0);
+    let option = |(name, ms)| format!("{name} {}", Elapsed(Duration::from_millis(ms)));
+    Vec::from_iter(given.map(option)).join(" or ")
 }
 
 /// Says whether more or fewer jobs would have helped a run whose jobs were all taken.
@@ -98,6 +113,7 @@ impl LimitingFactor {
                 "commands waited for a resource, or for memory that other commands of the machine \
                  held; `tripod share ls` shows those while they run",
             ),
+            Self::Delay => format!("commands waited for {}", delay_options(log)),
             Self::Output => String::from(
                 "commands waited although jobs and memory were free: for a slow reader of the output, \
                  for the output of an earlier command (--keep-order), or because the system was low on \
@@ -149,6 +165,7 @@ impl LimitTimes {
             LimitingFactor::Processors,
             LimitingFactor::Memory,
             LimitingFactor::Others,
+            LimitingFactor::Delay,
             LimitingFactor::Output,
             LimitingFactor::Workers,
             LimitingFactor::Input,
@@ -165,6 +182,7 @@ impl LimitTimes {
             LimitingFactor::Processors => &mut self.processors_ms,
             LimitingFactor::Memory => &mut self.memory_ms,
             LimitingFactor::Others => &mut self.others_ms,
+            LimitingFactor::Delay => &mut self.delay_ms,
             LimitingFactor::Output => &mut self.output_ms,
             LimitingFactor::Workers => &mut self.workers_ms,
             LimitingFactor::Input => &mut self.input_ms,
@@ -210,6 +228,8 @@ impl Span {
             LimitingFactor::Memory
         } else if next.is_some_and(|next| next.has_waited_for_processors) {
             LimitingFactor::Processors
+        } else if self.is_delay(log) {
+            LimitingFactor::Delay
         } else if self.reserved_bytes(log) + workers * asked_bytes > budget_bytes {
             LimitingFactor::Memory
         } else if self.until_ms - self.from_ms < HANDOVER_MS {
@@ -234,6 +254,17 @@ impl Span {
     fn is_wait_for_memory(&self, next: &AttemptSpan) -> bool {
         let asked_ms = next.start_ms.saturating_sub(next.others_ms.get() + next.memory_ms.get());
         asked_ms <= self.from_ms.midpoint(self.until_ms) && next.memory_ms.get() > 0
+    }
+
+    /// Whether most of this span follows a start within `--delay`, or the next attempt is a retry
+    /// under `--retry-delay`.
+    fn is_delay(&self, log: &RunLog) -> bool {
+        let attempts = &log.timeline.attempts;
+        let (earlier, later) =
+            attempts.split_at(attempts.partition_point(|it| it.start_ms < self.until_ms));
+        let due_ms = earlier.last().map_or(0, |last| last.start_ms + log.delays.delay_ms);
+        self.from_ms.midpoint(self.until_ms) < due_ms
+            || (log.delays.retry_delay_ms > 0 && later.first().is_none_or(|next| !next.is_first))
     }
 
     /// The larger of the attempts' reservations and the sampled total, which includes output in

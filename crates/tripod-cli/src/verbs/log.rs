@@ -1,4 +1,4 @@
-//! `tripod log`: prints the output of a command, even while it runs.
+//! `tripod log`: prints the output of a task, even while it runs.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -7,11 +7,12 @@ use clap::Args;
 use futures_util::StreamExt;
 use tripod_api::{OutputRange, Stream, Task};
 use tripod_client::{Client, retry_during_outage};
+use tripod_text::console::say;
 use tripod_text::failure::{Failure, OutputError, VerbResult};
 
 use super::remote::{EXIT_CODES, ServerArgs};
 
-/// Print the output of a task's command.
+/// Print the output of a task.
 #[derive(Debug, Args)]
 #[command(after_help = EXIT_CODES)]
 pub(crate) struct LogArgs {
@@ -29,23 +30,30 @@ pub(crate) struct LogArgs {
 pub(super) async fn run(args: &LogArgs) -> VerbResult {
     let client = args.server.viewer()?;
     // The second stream is empty unless the command uses --split-output.
-    tokio::try_join!(
+    let (printed_bytes, _) = tokio::try_join!(
         copy(&client, args, Stream::Out, io::stdout()),
         copy(&client, args, Stream::Err, io::stderr())
     )?;
+    let id = args.id;
+    if printed_bytes == 0 && client.get::<Task>(&format!("/v1/tasks/{id}")).await?.command.is_none()
+    {
+        say(format_args!("task {id} has no output; of the workers, only `tripod work` sends it"));
+    }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints one stream. If the member that sends it fails, the next member continues from the same
-/// byte.
+/// Prints one stream, and returns its length. If the member that sends it fails, the next member
+/// continues from the same byte.
 async fn copy(
     client: &Client,
     args: &LogArgs,
     stream: Stream,
     mut out: impl Write,
-) -> Result<(), Failure> {
+) -> Result<u64, Failure> {
     let task_path = format!("/v1/tasks/{}", args.id);
-    let attempt = async || client.get::<Task>(&task_path).await.map(|task| task.attempts.max(1));
+    // Only the output of a command begins anew with each attempt.
+    let number = |task: Task| task.command.map_or(1, |_| task.attempts.max(1));
+    let attempt = async || client.get::<Task>(&task_path).await.map(number);
     let open = async |from| {
         let range = OutputRange { stream, from, follow: args.follow };
         client.stream(&format!("{task_path}/output?{}", range.to_query())).await
@@ -73,5 +81,5 @@ async fn copy(
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(())
+    Ok(printed_bytes)
 }

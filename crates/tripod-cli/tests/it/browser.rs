@@ -189,6 +189,30 @@ impl Browser {
         self.evaluate("window.drawn");
     }
 
+    /// Clicks twice with the mouse at the place of an element. The second click comes once
+    /// `has_changed` is true, and so hits whatever is there then.
+    #[track_caller]
+    pub(crate) fn double_click(&mut self, selector: &str, text: &str, has_changed: &str) {
+        let area = self.until(&format!(
+            "[...document.querySelectorAll({})].find((node) => node.innerText.startsWith({})).getBoundingClientRect().toJSON()",
+            json!(selector),
+            json!(text)
+        ));
+        let [x, y] = ["left", "top"].map(|edge| area[edge].as_f64().unwrap() + 9.0);
+        for clicks in [1, 2] {
+            for kind in ["mousePressed", "mouseReleased"] {
+                let event =
+                    json!({ "type": kind, "x": x, "y": y, "button": "left", "clickCount": clicks });
+                self.send("Input.dispatchMouseEvent", event);
+            }
+            self.until(has_changed);
+        }
+        // A request of the second click is sent with the next frame, and so before this one.
+        self.evaluate(
+            "new Promise(requestAnimationFrame).then(() => fetch('healthz')).then(() => true)",
+        );
+    }
+
     /// Types a value into a field, as if by hand, and leaves it.
     pub(crate) fn type_into(&mut self, selector: &str, value: &str) {
         let selector = json!(selector);

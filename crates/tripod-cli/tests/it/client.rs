@@ -284,9 +284,8 @@ fn a_task_is_added_listed_and_shown() {
     --- stderr
     tripod: there is no task 9, or it is no longer stored
     $ tripod log 1
-    exit code: 1
     --- stderr
-    tripod: task 1 is not a command, so the server has no output of it
+    tripod: task 1 has no output; of the workers, only `tripod work` sends it
     $ tripod ls --queue nail
     exit code: 1
     --- stderr

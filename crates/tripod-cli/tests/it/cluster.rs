@@ -72,7 +72,13 @@ fn any_member_answers_any_request() {
         wait_until(|| a.get("/v1/workers").body["queues"][0]["waiting"] == 1);
         assert_eq!([add(b), add(a)].map(|added| added["tasks"][0]["id"].clone()), [1, 1]);
         let waiter = scope.spawn(|| c.get("/v1/tasks/1/wait"));
-        let claims = json!({ "claims": [{ "task": 1, "token": worker.join().unwrap() }] });
+        let lease = json!({ "task": 1, "token": worker.join().unwrap() });
+        // A piece whose answer is lost goes to the next member again.
+        for (member, from, text) in [(a, 0, "one "), (b, 0, "one two "), (a, 8, "three")] {
+            crate::serve_steps::print(member, &lease, from, text);
+        }
+        assert_eq!(lab.sh("c", "tripod log 1"), "one two three");
+        let claims = json!({ "claims": [lease] });
         assert_eq!(b.post("/v1/leases/complete", &claims).status, 200);
         assert_eq!(waiter.join().unwrap().body["state"], "succeeded");
     });

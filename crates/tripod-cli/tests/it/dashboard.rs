@@ -1,12 +1,14 @@
 //! Tests the dashboard in a browser, with real servers.
 
 mod changes;
+mod clicks;
 mod connection;
 mod history;
 mod incidents;
 mod looks;
 mod metrics;
 mod on_call;
+mod past;
 mod program;
 mod run;
 mod tasks;

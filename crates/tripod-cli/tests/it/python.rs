@@ -149,6 +149,11 @@ fn what_a_function_declares_holds_on_every_path() {
 }
 
 #[test]
+fn what_a_task_prints_belongs_to_it() {
+    passes("test_output");
+}
+
+#[test]
 fn a_task_with_one_attempt_begins_at_most_once() {
     passes("test_declared.SingleAttempt");
 }

@@ -179,6 +179,23 @@ fn a_browser_draws_every_plot_of_a_run() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn the_report_of_a_stopped_run_names_its_tasks_and_counts_none_as_failed() {
+    let dir = crate::harness::TestDir::new();
+    let tasks = "[task.fetch]\ncommand = 'true'\n[task.train]\nafter = ['fetch']\ncommand = 'touch began; sleep 100'\n";
+    fs::write(dir.path().join("tasks.toml"), tasks).unwrap();
+    let run = dir.tripod("run").arg("train").spawn().unwrap();
+    tripod_testing::wait_until(|| dir.path().join("began").exists());
+    crate::harness::send("-TERM", run.id());
+    crate::harness::wait(run);
+    assert!(dir.tripod("report").args(["-o", "page.html"]).status().unwrap().success());
+    let Some(dom) = open(&dir.path().join("page.html")) else { return };
+    for text in [">The command succeeded. 1 did not finish.<", ">fetch: true<"] {
+        assert!(dom.contains(text), "{text}");
+    }
+}
+
+#[test]
 fn a_name_with_markup_is_shown_as_text() {
     let folder = tempfile::tempdir().unwrap();
     let name = "</script><script>errors.push('pwned')</script><img src=x onerror=errors.push(1)>";

@@ -47,6 +47,29 @@ fn a_command_that_is_signalled_before_the_server_runs_again() {
 }
 
 #[test]
+fn the_wait_for_a_slot_is_no_part_of_a_start() {
+    let dir = TestDir::new();
+    let fifo = dir.fifo();
+    let server = Server::start(&dir, &["--jobs", "1"]);
+    for (script, attempts) in [("cat fifo", 1), ("true", 1), ("true", 3)] {
+        let task = json!({ "command": { "script": script }, "attempts": attempts });
+        assert_eq!(server.post_at_socket("/v1/tasks", &task).status, 201);
+    }
+    wait_until(|| server.get("/v1/tasks/3").body["lease"].is_object());
+    let writer = fs::File::create(fifo).unwrap();
+    let time =
+        |text: &serde_json::Value| text.as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
+    let leased = time(&server.get("/v1/tasks/3").body["lease"]["started_at"]);
+    wait_until(|| jiff::Timestamp::now().as_millisecond() > leased.as_millisecond());
+    drop(writer);
+    for id in [2, 3] {
+        assert_eq!(server.get(&format!("/v1/tasks/{id}/wait")).body["state"], "succeeded");
+        let history = server.get(&format!("/v1/tasks/{id}/history")).body;
+        assert!(time(&history["starts"][0]["started_at"]) > leased, "{history}");
+    }
+}
+
+#[test]
 fn leftover_commands_are_stopped_before_they_run_again() {
     let dir = TestDir::new();
     let fifo = dir.fifo();

@@ -13,6 +13,7 @@ use crate::harness::server::Server;
 use crate::harness::{
     TestDir, can_mount, run_on, runner_of, stderr, stdout, wait, within_deadline,
 };
+use crate::serve_steps::print;
 
 /// While the file `broken` exists in the working directory, syncs fail. With `ahead` or `behind`,
 /// the clock is wrong by an hour.
@@ -208,6 +209,31 @@ fn the_output_of_a_command_leaves_room_for_tasks() {
     assert_eq!(server.post_at_socket("/v1/tasks", &command).status, 201);
     assert_eq!(server.ask_at_socket("GET", "/v1/tasks/1/wait").body["state"], "succeeded");
     assert!(!has_full_disk(&server));
+}
+
+#[test]
+fn the_history_and_the_output_of_workers_leave_the_disk_to_tasks() {
+    let dir = TestDir::new();
+    let Some(mut command) = in_own_mounts(&dir, "mount -t tmpfs -o size=72m none tasks") else {
+        return;
+    };
+    let server = Server::of(&mut command, &dir);
+    let bytes_in = |folder| {
+        let files = fs::read_dir(filler(&dir, &server).replace("filler", folder)).unwrap();
+        files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum::<u64>()
+    };
+    add(&server, "prints");
+    let lease = server.lease(&json!({ "duration_ms": 600_000 }));
+    let text = "x".repeat(1 << 20);
+    (0..72).for_each(|count| print(&server, &lease, count << 20, &text));
+    assert_eq!(add(&server, "still fits").status, 201);
+    let output = server.get("/v1/tasks/1/output").body;
+    assert!(output.as_str().unwrap().contains("tripod: output of this task may be missing"));
+
+    File::create(filler(&dir, &server)).unwrap();
+    fill_disk(&dir, &server);
+    wait_until(|| bytes_in("output/workers") + bytes_in("history") == 0);
+    assert_eq!(server.get("/v1/kinds").status, 200);
 }
 
 #[test]

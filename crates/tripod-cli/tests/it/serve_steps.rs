@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use crate::harness::TestDir;
@@ -73,6 +75,11 @@ fn end_family(server: &Server) {
         json!([steps[0]["name"], steps[0]["result"], steps[3]["children"]]),
         json!(["split", 3, [3, 4, 5]])
     );
+}
+
+/// Sends what a task has printed after `from` bytes.
+pub(crate) fn print(server: &Server, lease: &Value, from: usize, text: &str) {
+    report(server, "output", lease, json!({ "from": from, "base64": STANDARD.encode(text) }));
 }
 
 #[test]

@@ -115,6 +115,17 @@ fn a_run_is_explained_by_the_limit_that_applied_longest() {
 }
 
 #[test]
+fn a_delay_that_the_user_has_asked_for_is_named() {
+    for options in [&["--delay", "1s"][..], &["--retries", "2", "--retry-delay", "1s"]] {
+        let dir = TestDir::new();
+        dir.map(options).args(["-j4", "exit {}", ":::", "0", "1"]).output().unwrap();
+        let text = stdout(&dir.tripod("why").output().unwrap());
+        let option = options[options.len() - 2];
+        assert!(text.contains(&format!("of that time, commands waited for {option} 1")), "{text}");
+    }
+}
+
+#[test]
 fn an_unknown_command_is_an_error() {
     let output = why(folder_with_run(3).path(), &["5"]);
     insta::assert_snapshot!(transcript(&output));

@@ -13,7 +13,8 @@ pub enum ColumnKind {
     /// Lower resolutions keep the last point of each interval, and the points before and after each
     /// reset.
     Cumulative,
-    /// Any series that is not cumulative. Lower resolutions keep the last point of each interval.
+    /// Any series that is not cumulative. Lower resolutions keep the last, the highest and the
+    /// lowest point of each interval.
     Gauge,
 }
 

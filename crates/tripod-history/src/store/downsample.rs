@@ -3,6 +3,8 @@
 //! Time is divided into intervals that end at multiples of the step, so a point at exactly such a
 //! time is the last of its interval. These points are kept, with their original value and time:
 //! - of each series, the last point of each interval, and a stale marker after it;
+//! - of a gauge, also the highest and the lowest point of each interval. So no peak and no dip is
+//!   lost;
 //! - of a cumulative series, also its first point, the points before and after each reset, and the
 //!   points around a marker. So the increase between any two kept points is preserved.
 //!
@@ -39,6 +41,8 @@ struct State {
     last: Option<(i64, f64)>,
     /// Whether `last` is already in `kept`.
     last_kept: bool,
+    /// The lowest and the highest point of a gauge in this interval.
+    extremes: Option<[(i64, f64); 2]>,
     marker_ms: Option<i64>,
     /// Whether a marker has ended the series.
     ended: bool,
@@ -47,7 +51,15 @@ struct State {
 
 impl State {
     fn new(kind: ColumnKind, drains: u64) -> Self {
-        Self { kind, last: None, last_kept: true, marker_ms: None, ended: false, drains }
+        Self {
+            kind,
+            last: None,
+            last_kept: true,
+            extremes: None,
+            marker_ms: None,
+            ended: false,
+            drains,
+        }
     }
 
     /// Takes the next point of the series. Calls `keep` for each point that is now certain to be
@@ -78,6 +90,13 @@ impl State {
                 keep(time_ms, value);
                 kept = true;
             }
+        } else if !value.is_nan() {
+            let [lowest, highest] = self.extremes.get_or_insert([(time_ms, value); 2]);
+            if value < lowest.1 {
+                *lowest = (time_ms, value);
+            } else if value > highest.1 {
+                *highest = (time_ms, value);
+            }
         }
         self.last = Some((time_ms, value));
         self.last_kept = kept;
@@ -86,10 +105,18 @@ impl State {
 
     /// Ends an interval, and passes the remaining points to `keep`.
     fn close(&mut self, mut keep: impl FnMut(i64, f64)) {
-        if let Some((time_ms, value)) = self.last
+        if let Some((time_ms, last)) = self.last
             && !self.last_kept
         {
-            keep(time_ms, value);
+            if let Some([lowest, highest]) = self.extremes.take() {
+                if lowest.1.total_cmp(&last).is_ne() && lowest != highest {
+                    keep(lowest.0, lowest.1);
+                }
+                if highest.1.total_cmp(&last).is_ne() {
+                    keep(highest.0, highest.1);
+                }
+            }
+            keep(time_ms, last);
         }
         if let Some(marker_ms) = self.marker_ms.take() {
             keep(marker_ms, crate::source::STALE_NAN);

@@ -33,9 +33,12 @@ impl Store {
         Ok(())
     }
 
-    /// Writes every block that is only in memory, if there is a directory.
-    pub(super) fn write_waiting(&self, done: &mut MaintenanceStats) -> Result<(), FlushError> {
-        let Some(dir) = &self.dir else { return Ok(()) };
+    /// Writes every block that is only in memory.
+    pub(super) fn write_waiting(
+        &self,
+        dir: &Path,
+        done: &mut MaintenanceStats,
+    ) -> Result<(), FlushError> {
         let waiting = self.waiting();
         for (number, block) in waiting.iter().enumerate() {
             let left = waiting.len() - number;
@@ -44,6 +47,17 @@ impl Store {
                 source,
                 blocks_waiting: left,
             })?;
+        }
+        Ok(())
+    }
+
+    /// Replaces each block that has a file by a copy in memory, and removes the file.
+    pub(super) fn move_files_to_memory(&self) -> Result<(), FlushError> {
+        for tier in 0..self.config.tiers.len() {
+            let blocks = read(&self.tiers).all[tier].blocks.clone();
+            for block in blocks.into_iter().filter(|block| block.file().is_some()) {
+                self.merge_group(None, tier, &[block], &mut MaintenanceStats::default())?;
+            }
         }
         Ok(())
     }
@@ -70,7 +84,11 @@ impl Store {
     }
 
     /// Merges small blocks in every tier, as long as there are enough of them.
-    pub(super) fn merge_files(&self, done: &mut MaintenanceStats) -> Result<(), FlushError> {
+    pub(super) fn merge_files(
+        &self,
+        dir: Option<&Path>,
+        done: &mut MaintenanceStats,
+    ) -> Result<(), FlushError> {
         for tier in 0..self.config.tiers.len() {
             loop {
                 let group = {
@@ -78,7 +96,7 @@ impl Store {
                     merge::group(&tiers.all[tier].blocks, self.config.merge_rows)
                 };
                 let Some(group) = group else { break };
-                if !self.merge_group(tier, &group, done)? {
+                if !self.merge_group(dir, tier, &group, done)? {
                     break;
                 }
             }
@@ -86,10 +104,11 @@ impl Store {
         Ok(())
     }
 
-    /// Merges `group` into one block, writes that block to its file, and removes the original
-    /// blocks. Returns false if one of them is damaged.
+    /// Merges `group` into one block, writes that block to its file in `dir`, and removes the
+    /// original blocks. Returns false if one of them is damaged.
     fn merge_group(
         &self,
+        dir: Option<&Path>,
         tier: usize,
         group: &[Arc<Block>],
         done: &mut MaintenanceStats,
@@ -105,7 +124,7 @@ impl Store {
         if let Some(before) = &before {
             merged.share_series(before);
         }
-        if let Some(dir) = &self.dir {
+        if let Some(dir) = dir {
             // If this fails, the small blocks remain.
             self.write_block(dir, &merged, done).map_err(|source| FlushError::Io {
                 path: dir.join(merged.file_name()),

@@ -31,6 +31,8 @@ pub(super) struct Pipeline {
     pub(super) flushes: u32,
     /// The lock of the directory; `None` if it is not writable.
     pub(super) dir_lock: Option<FileLock>,
+    /// Whether all blocks stay in memory for now, although the store has a directory.
+    pub(super) is_off_disk: bool,
 }
 
 /// The results of a call of [`Store::maintain`].
@@ -98,6 +100,16 @@ impl Store {
         self.run(now_ms, true)
     }
 
+    /// Gives the store's room on disk to others, or takes it again. With `is_off_disk`, the next
+    /// [`Store::maintain`] reads all files into memory and removes them, and no file is written
+    /// until this is called with `false`. `memory_bytes_max` limits the history meanwhile.
+    pub fn keep_off_disk(&self, is_off_disk: bool) {
+        let mut pipeline = lock(&self.pipeline);
+        if std::mem::replace(&mut pipeline.is_off_disk, is_off_disk) != is_off_disk {
+            pipeline.flushed_ms = None;
+        }
+    }
+
     fn run(&self, now_ms: i64, all: bool) -> Result<MaintenanceStats, FlushError> {
         let mut pipeline = lock(&self.pipeline);
         let mut done = MaintenanceStats::default();
@@ -112,9 +124,13 @@ impl Store {
             self.set_damaged_aside(&mut done);
         }
         self.seal(&mut pipeline, now_ms, all);
+        let dir = self.dir.as_deref().filter(|_| !pipeline.is_off_disk);
         let written = locked
-            .and_then(|()| self.write_waiting(&mut done))
-            .and_then(|()| self.merge_files(&mut done));
+            .and_then(|()| match dir {
+                Some(dir) => self.write_waiting(dir, &mut done),
+                None => self.move_files_to_memory(),
+            })
+            .and_then(|()| self.merge_files(dir, &mut done));
         let waiting_bytes =
             pipeline.downsamplers.iter().map(|downsampler| downsampler.waiting_bytes()).sum();
         self.expire(now_ms, waiting_bytes, may_write, &mut done);

@@ -20,6 +20,17 @@ pub struct Reach {
     pub queues: BTreeMap<Arc<str>, u32>,
 }
 
+/// The tasks above some tasks in their families, without those tasks themselves.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Ancestors {
+    /// The parents that have not ended.
+    pub waiting: BTreeSet<TaskId>,
+    /// For each dead parent, the highest of the dead tasks above it, or else itself. A retry of
+    /// these continues the families.
+    pub dead: BTreeSet<TaskId>,
+}
+
 impl DurableQueue {
     /// Returns the IDs of the newest `tasks_max` tasks that match.
     ///
@@ -88,6 +99,27 @@ impl DurableQueue {
         Reach { dependents: dependents.len() as u32, queues }
     }
 
+    /// Returns the tasks that wait for `tasks` as their children, or have died while they did.
+    #[must_use]
+    pub fn ancestors(&self, tasks: &[TaskId]) -> Ancestors {
+        let mut found = Ancestors::default();
+        for part in tasks.chunks(LOOKS_MAX) {
+            self.look(|table| {
+                for id in part {
+                    let waiting = table.ancestors(*id).take(1).filter(|it| !it.1.is_final());
+                    found.waiting.extend(waiting.map(|it| it.0));
+                    let dead = table.ancestors(*id).take_while(|it| it.1 == TaskState::Dead);
+                    found.dead.extend(dead.last().map(|it| it.0));
+                }
+            });
+        }
+        for id in tasks {
+            found.waiting.remove(id);
+            found.dead.remove(id);
+        }
+        found
+    }
+
     /// Returns the newest task of each schedule that is still kept, by the name of the schedule.
     ///
     /// Any task with the queue, kind and payload of a schedule counts. Checks each task at most
@@ -106,6 +138,13 @@ impl DurableQueue {
     pub async fn check_disk(&self) -> Result<(), QueueError> {
         let engine = &self.inner.engine;
         self.ask_disk(|| engine.disk.check(engine.memory.bytes())).await
+    }
+
+    /// Returns whether the disk has less than twice the room that the queue keeps free. Other files
+    /// should then give way, before tasks are refused.
+    #[must_use]
+    pub fn is_disk_tight(&self) -> bool {
+        self.inner.engine.disk.is_tight()
     }
 
     /// Returns what is going wrong with queues, schedules and memory. A paused queue is never

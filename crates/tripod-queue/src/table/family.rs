@@ -196,6 +196,15 @@ impl Table {
             .collect()
     }
 
+    /// The parent of a task with its state, then the parent of that, and so on.
+    pub(crate) fn ancestors(&self, id: TaskId) -> impl Iterator<Item = (TaskId, TaskState)> {
+        let above = |id: TaskId| {
+            let parent = self.tasks.get(id)?.parent()?;
+            Some((parent, self.tasks.get(parent)?.state))
+        };
+        std::iter::successors(above(id), move |(id, _)| above(*id))
+    }
+
     /// Refuses to retry a task while its parent is running, or if one of its children is no longer
     /// kept or is still stopping.
     pub(super) fn may_retry_family(&self, id: TaskId) -> Result<(), Refusal> {

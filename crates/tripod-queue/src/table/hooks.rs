@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::Table;
 use super::functions::OPTION_LABELS;
+use super::queue::is_for_commands;
 use super::record::Task;
 use crate::effect::Effect;
 use crate::queue::is_queue_name;
@@ -40,7 +41,7 @@ fn json_or_null(bytes: &[u8]) -> &str {
 /// The payload of a command of `tripod serve` without the values of its variables, which only
 /// admins may see; `None` for any other task.
 fn without_variables(queue: &str, payload: &[u8]) -> Option<String> {
-    queue.split('@').next().filter(|name| *name == "commands")?;
+    is_for_commands(queue).then_some(())?;
     let mut payload: Value = serde_json::from_slice(payload).ok()?;
     let variables = payload.pointer_mut("/command/environment")?.as_object_mut()?;
     variables.values_mut().for_each(|value| *value = json!(""));

@@ -151,13 +151,15 @@ impl Table {
         let may_begin = self.remarks.as_ref().is_some_and(|it| it.begins);
         let (has_level_7, is_overtime) = (self.has_level_7, self.is_overtime(held.task, now));
         let is_still_stopping = is_overtime && self.level_8.is_some();
-        let (task, _) = self.task_mut(held.task)?;
+        let (task, queue) = self.task_mut(held.task)?;
         if !task.is_held_by(held.token) {
             return Err(lost(held));
         }
         let state = task.state;
-        let begins =
-            may_begin && task.marks.has(TaskFlags::TENTATIVE) && state == TaskState::Running;
+        // A command with several attempts has no tentative lease, but waits for its memory too.
+        let has_waited = task.marks.has(TaskFlags::TENTATIVE)
+            || (task.rule.max > 1 && super::queue::is_for_commands(&queue.name));
+        let begins = may_begin && has_waited && state == TaskState::Running;
         if begins {
             task.marks.set(TaskFlags::TENTATIVE, false);
         }

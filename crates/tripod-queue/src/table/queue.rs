@@ -75,6 +75,11 @@ enum Wake {
     Idle,
 }
 
+/// Whether the server itself runs the tasks of the queue with this name.
+pub(super) fn is_for_commands(queue: &str) -> bool {
+    queue.split('@').next() == Some("commands")
+}
+
 impl Queue {
     pub(super) fn new(name: Arc<str>, settings: QueueSettings) -> Self {
         Self {

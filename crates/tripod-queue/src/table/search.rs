@@ -38,6 +38,7 @@ pub struct Search {
     filter: Filter,
     text: String,
     pattern: Option<String>,
+    parent: Option<TaskId>,
     secret_queues: Option<IsQueue>,
     shown_payloads: Option<(IsQueue, Show)>,
 }
@@ -63,6 +64,12 @@ impl Search {
     pub fn failed_with(self, error: &str) -> Self {
         let is_pattern = error.contains(MASK) && !error.contains('\n');
         Self { pattern: Some(if is_pattern { error.to_owned() } else { pattern(error) }), ..self }
+    }
+
+    /// Requires that a task is a child of `parent`.
+    #[must_use]
+    pub fn child_of(self, parent: TaskId) -> Self {
+        Self { parent: Some(parent), ..self }
     }
 
     /// Does not look into the payloads of the queues whose names match. A caller who may not read
@@ -112,6 +119,7 @@ impl<'a> Matcher<'a> {
     fn matches(&mut self, task: &Task) -> bool {
         self.looks += 1;
         self.search.filter.fits(task, self.queue)
+            && self.search.parent.is_none_or(|parent| task.parent() == Some(parent))
             && self.search.pattern.as_ref().is_none_or(|wanted| self.has_failed_with(task, wanted))
             && (self.search.text.is_empty() || self.is_in(task))
     }

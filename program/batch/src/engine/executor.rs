@@ -235,8 +235,11 @@ impl Executor {
                 used_bytes: command.used_bytes,
                 reserved_bytes: command.reserved_bytes,
                 expected_ms: command.expected.map(whole_ms),
+                paused_because: command.paused_for.map(|bound| bound.reason().to_owned()),
             }
         }));
+        workload.paused =
+            workload.running.iter().filter(|it| it.paused_because.is_some()).count() as u64;
         workload.limit = fleet.has_waiting().then(|| "no worker has room for it".to_owned());
         let mut machines = fleet.machines();
         machines.sort_by_key(|machine| machine.state == "working");

@@ -67,7 +67,7 @@ impl Statistics {
     pub(super) fn progress(&self, executor: &Executor, has_names: bool) -> ProgressSnapshot {
         ProgressSnapshot {
             done: self.counts.commands + self.counts.skipped,
-            failed: self.counts.failed,
+            failed: self.counts.failed - self.counts.unfinished,
             elapsed: self.started.elapsed(),
             ..executor.progress(has_names)
         }

@@ -37,6 +37,7 @@ pub struct LogLine<'a> {
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum LogEvent<'a> {
     Run(RunBegan),
+    Delays(Delays),
     Queued(Queued<'a>),
     /// All arguments are queued.
     InputEnded,
@@ -105,6 +106,15 @@ pub struct RunBegan {
     pub(crate) reruns_failed: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub context: Option<Box<Context>>,
+}
+
+/// The waits that the user has asked for, from the last [`RunBegan`] on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delays {
+    /// The least time between two starts.
+    pub delay_ms: u64,
+    /// The wait before the first retry of a command.
+    pub retry_delay_ms: u64,
 }
 
 /// A command was added to the queue.

@@ -27,7 +27,7 @@ use tripod_scheduler::adaptive::Forecast;
 use tripod_text::units::{Elapsed, plural, unix_ms, whole_ms};
 
 use super::change::Change;
-use super::event::{EndedEvent, LogEvent, Outdated, Queued, RunBegan, Started};
+use super::event::{Delays, EndedEvent, LogEvent, Outdated, Queued, RunBegan, Started};
 use super::identity::read_script;
 use super::location::{self, EVENTS, JOBLOG, OUTPUT};
 use super::lock::TOUCH_EVERY;
@@ -216,6 +216,15 @@ impl Journal {
             LogEvent::Queued(queued)
         });
         JobHistory { entry, ..JobHistory::default() }
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.log.is_some()
+    }
+
+    pub(crate) fn delays(&self, delays: Delays) {
+        let Some(log) = self.log.as_ref().filter(|_| delays != Delays::default()) else { return };
+        log.writer.add(LogEvent::Delays(delays));
     }
 
     pub(crate) fn input_ended(&self) {

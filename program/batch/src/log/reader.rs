@@ -18,7 +18,7 @@ use tripod_text::console::say;
 use tripod_text::units::unix_ms;
 
 use super::event::{
-    EndedEvent, LogEvent, LogLine, Outdated, SampleEvent, Started, TaskFlags, VERSION,
+    Delays, EndedEvent, LogEvent, LogLine, Outdated, SampleEvent, Started, TaskFlags, VERSION,
 };
 use super::lanes;
 use super::lines::EventLines;
@@ -41,6 +41,7 @@ pub struct RunLog {
     /// Whether the run has `-j auto`.
     pub has_auto_jobs: bool,
     pub memory_budget_bytes: u64,
+    pub delays: Delays,
     pub periods: Vec<ActivePeriod>,
     pub timeline: Timeline,
     pub machines: Machines,
@@ -365,6 +366,7 @@ impl EventReader {
                 let Some(command) = self.command(number) else { return };
                 command.serving_ms = Some(now_ms);
             }
+            LogEvent::Delays(delays) => self.log.delays = delays,
             LogEvent::InputEnded
             | LogEvent::Lost { .. }
             | LogEvent::OutputLost { .. }

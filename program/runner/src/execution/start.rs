@@ -116,8 +116,9 @@ fn spawn(
     }
     // The commands of `tripod parallel` and `xargs` get the environment that the originals give
     // them.
-    if starter.is_none() {
-        threads.tell(&mut child);
+    match starter {
+        Some(starter) => starter.redirect(&mut child)?,
+        None => threads.tell(&mut child),
     }
     if starter.is_none() && terminal.is_none() {
         return child.spawn();

@@ -24,12 +24,15 @@ impl Runner {
             used_bytes: command.used_bytes,
             reserved_bytes: command.reserved_bytes,
             expected_ms: expected(command.number).map(|forecast| whole_ms(forecast.duration)),
+            paused_because: command.paused_for.map(|bound| bound.reason().to_owned()),
         });
-        let left = eta.map(|eta| Estimate {
+        let paused = running.iter().filter(|command| command.paused_for.is_some()).count() as u64;
+        // Nobody knows how long a pause will last.
+        let left = eta.filter(|_| paused == 0).map(|eta| Estimate {
             earliest_ms: whole_ms(eta.earliest),
             latest_ms: whole_ms(eta.latest),
         });
-        Workload { running: shown.collect(), limit: self.limit(&running, has_more), left }
+        Workload { running: shown.collect(), paused, limit: self.limit(&running, has_more), left }
     }
 
     fn limit(&self, running: &[CommandSnapshot], has_more: bool) -> Option<String> {

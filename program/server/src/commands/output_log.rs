@@ -44,6 +44,12 @@ pub(crate) fn task_of(name: &str) -> Option<u64> {
     }
 }
 
+/// Whether the disk of `folder` has no room for more output.
+pub(crate) fn is_nearly_full(folder: &Path) -> bool {
+    let disk = tripod_os::disk::capacity(folder);
+    disk.is_some_and(|disk| disk.free_bytes < FREE_BYTES_MIN.min(disk.total_bytes / 2))
+}
+
 /// Writes the output of a command, up to the limit.
 #[derive(Debug)]
 pub struct OutputLog {
@@ -97,8 +103,7 @@ impl OutputLog {
             (self.kept_bytes + new_bytes) / LOOK_EVERY_BYTES > self.kept_bytes / LOOK_EVERY_BYTES;
         if is_due
             && self.error.is_none()
-            && let Some(disk) = self.outputs[0].path.parent().and_then(tripod_os::disk::capacity)
-            && disk.free_bytes < FREE_BYTES_MIN.min(disk.total_bytes / 2)
+            && self.outputs[0].path.parent().is_some_and(is_nearly_full)
         {
             self.error = Some("the disk is nearly full".to_owned());
         }

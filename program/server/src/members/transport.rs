@@ -42,6 +42,7 @@ pub(crate) enum Topic {
     Workers = 3,
     Kinds = 4,
     Roster = 5,
+    WorkerOutput = 6,
 }
 
 /// The tag of an answer that holds a result. An answer with the tag `FAILED` holds the text of an

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::output;
+use super::{output, worker_output};
 use crate::members::transport::{QuestionHandler, Topic};
 use crate::members::{Membership, Secret};
 use crate::server::Server;
@@ -30,6 +30,7 @@ impl QuestionHandler for MemberRoutes {
             Topic::Raft => self.membership.cluster.answer(key, question).await,
             Topic::Join => self.membership.admit(self.secret.as_deref(), key, question).await,
             Topic::Output => output::answer(&self.server, question).await,
+            Topic::WorkerOutput => worker_output::answer(&self.server, question).await,
             Topic::Workers => Ok(serde_json::to_vec(&self.server.demands.list())?),
             Topic::Roster => Ok(serde_json::to_vec(&self.server.roster.list())?),
             Topic::Kinds => Ok(serde_json::to_vec(&self.server.kinds.known(&self.server.queue))?),

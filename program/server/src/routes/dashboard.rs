@@ -64,7 +64,9 @@ async fn commands(call: AuthorizedCall) -> ApiResult<Workload> {
 
 async fn summary(call: AuthorizedCall) -> ApiResult<Summary> {
     let search = tasks::search_of(&call)?;
-    Ok(to_api(&search_off_thread(&call, move |queue| queue.summary(&search, ERRORS_MAX)).await?))
+    Ok(to_api(
+        &search_off_thread(&call, move |queue| queue.summary(&search, ERRORS_MAX + 1)).await?,
+    ))
 }
 
 fn to_api(found: &QueueSummary) -> Summary {
@@ -77,15 +79,15 @@ fn to_api(found: &QueueSummary) -> Summary {
     let reason = |&(obstacle, tasks)| ReasonCount { reason: why::kind(obstacle), tasks };
     Summary {
         counts: StateCounts::new(|state| found.count(convert::state_from_api(state))),
-        errors: found.errors.iter().map(error).collect(),
+        errors: found.errors.iter().take(ERRORS_MAX).map(error).collect(),
+        has_more_errors: found.errors.len() > ERRORS_MAX,
         reasons: found.obstacles.iter().map(reason).collect(),
     }
 }
 
 async fn live(call: AuthorizedCall) -> ApiResult<Response> {
-    let Some(sampler) = &call.server.sampler else {
-        return Err(unavailable("the server cannot record its metrics").into());
-    };
+    let sampler = call.server.history()?.sampler();
+    let sampler = sampler.ok_or_else(|| unavailable("the server is stopping"))?;
     if sampler.subscriber_count() >= SUBSCRIBERS_MAX {
         return Err(
             unavailable(format!("{SUBSCRIBERS_MAX} clients follow the metrics already")).into()
@@ -93,5 +95,5 @@ async fn live(call: AuthorizedCall) -> ApiResult<Response> {
     }
     let stopping = call.server.shutdown.clone().cancelled_owned();
     let until_stop = |body: Body| Body::from_stream(body.into_data_stream().take_until(stopping));
-    Ok(http::follow(sampler).map(until_stop))
+    Ok(http::follow(&sampler).map(until_stop))
 }

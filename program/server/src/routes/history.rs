@@ -1,5 +1,5 @@
-//! Keeps the last hours of the server's metrics, and answers PromQL queries about them, for example
-//! from Grafana.
+//! Answers questions about [the history of the metrics](crate::history): what each kind of task has
+//! done, and queries in PromQL, for example from Grafana.
 //!
 //! The routes below `/api/v1` follow the API of Prometheus, including its errors, so the OpenAPI
 //! document leaves them out.
@@ -12,43 +12,47 @@ use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::middleware::{self, Next};
 use axum::response::Response;
-use tripod::MetricsCollector;
-use tripod::metrics::Sampler;
-use tripod::metrics::history::{Store, StoreConfig};
+use serde_json::json;
 use tripod::metrics::http::{self, Limits};
-use tripod_api::{Problem, ProblemKind};
+use tripod_api::{KindHistory, Problem, ProblemKind};
 
 use crate::access::tokens::Role;
 use crate::access::{Caller, ListenerKind};
+use crate::history::{self, SAMPLES_MAX};
 use crate::http::body::unless_interrupted;
-use crate::http::route::refuse;
+use crate::http::handler::{ApiResult, AuthorizedCall};
+use crate::http::route::{Route, refuse};
+use crate::problems::unavailable;
 use crate::server::Server;
 
-/// The maximum number of samples in a query, about 32 MB. A query that needs more fails. Each
-/// listener runs one query at a time.
-const SAMPLES_MAX: usize = 2_000_000;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 const FORM_BYTES_MAX: usize = 64 << 10;
 const FORM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The memory limit for the history of the metrics. Beyond it, the oldest points are dropped. A
-/// thousand series take some 10 MiB.
-const BYTES_MAX: usize = 32 << 20;
+const MINUTES: u64 = 15;
+const MINUTES_MAX: u64 = 24 * 60;
 
-/// Records the metrics every second. A failure is only logged.
-pub(crate) fn record(metrics: &MetricsCollector) -> Option<Sampler> {
-    let mut config = StoreConfig::default();
-    config.memory_bytes_max = BYTES_MAX;
-    config.select_points_max = SAMPLES_MAX;
-    let store = Store::in_memory(config).inspect_err(|error| {
-        tracing::warn!(%error, "cannot keep a history of the metrics");
-    });
-    let sampler = metrics.sampler().history(Arc::new(store.ok()?)).start();
-    sampler.inspect_err(|error| tracing::warn!(%error, "cannot record the metrics")).ok()
+pub(crate) fn routes() -> Vec<Route> {
+    let minutes = json!({ "type": "integer", "minimum": 1, "maximum": MINUTES_MAX });
+    let route = Route::get("/v1/kinds", Role::Read, kinds)
+        .about("Count the leases that have ended lately, by kind, with their duration and memory.")
+        .query("minutes", "How much of the past to cover; default: 15.", minutes)
+        .errors(&[ProblemKind::Unavailable]);
+    vec![route]
 }
 
-/// The routes of Prometheus for queries, for callers with the role `read`.
+async fn kinds(call: AuthorizedCall) -> ApiResult<KindHistory> {
+    let store = Arc::clone(&call.server.history()?.store);
+    let minutes = call.number_in_query("minutes").unwrap_or(MINUTES).clamp(1, MINUTES_MAX);
+    let now_ms = history::now_ms();
+    let from_ms = now_ms - minutes.cast_signed() * 60_000;
+    let read = tokio::task::spawn_blocking(move || history::kinds::read(&*store, from_ms, now_ms));
+    Ok(read.await.map_err(unavailable)?.map_err(unavailable)?)
+}
+
+/// The routes of Prometheus for queries, for callers with the role `read`. Each listener runs one
+/// query at a time.
 pub(crate) fn router(server: &Arc<Server>, listener_kind: ListenerKind) -> Router {
     let metrics = server.metrics.clone();
     let server = Arc::clone(server);

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tripod::queue::{Table, TaskId, TaskInfo};
 use tripod_api::{ANY_MEMBER, OutputRange, Problem, ProblemKind, Stream, is_command_queue};
 
-use super::tasks;
+use super::{tasks, worker_output};
 use crate::access::tokens::Role;
 use crate::commands::command_queue::stored_command;
 use crate::commands::{TaskAttempt, output_log};
@@ -38,7 +38,9 @@ pub(crate) fn routes() -> Vec<Route> {
     let streams = json!({ "enum": ["out", "err"] });
     let flag = json!({ "type": "boolean" });
     let route = Route::raw("/v1/tasks/{id}/output", Some(Role::Read), BYTES, output)
-        .about("Get the output of the last attempt of a command.")
+        .about(
+            "Get the output of the last attempt of a command, or of all starts of a worker's task.",
+        )
         .query("stream", "The stream, if the command splits its output; default: out.", streams)
         .query("from", "How many bytes to skip.", whole_number())
         .query("follow", "Continue with new output until the task has ended.", flag)
@@ -51,8 +53,7 @@ async fn output(call: AuthorizedCall) -> ApiResult<Response> {
     let range = OutputRange::from_query(call.query())?;
     let task = tasks::look_up(&call, Table::task)?;
     if !is_command_queue(&task.queue) {
-        let detail = format!("task {id} is not a command, so the server has no output of it");
-        return Err(Problem::new(ProblemKind::WrongState, detail).into());
+        return Ok(streamed(BYTES, worker_output::body(call.server, id.get(), range)));
     }
     let position = OutputPosition {
         task: id.get(),
@@ -139,13 +140,7 @@ impl OutputReader {
             if !self.follows || !self.may_continue(task.as_ref()) {
                 return Ok(None);
             }
-            // An error cuts the response off, so that the client does not take it for the whole
-            // output.
-            if self.server.is_stopping() {
-                return Err(io::Error::other("the server is stopping"));
-            }
-            let slept = self.server.sleep_while_connected(CHECK_EVERY).await;
-            slept.map_err(|problem| io::Error::other(problem.detail))?;
+            wait_for_more(&self.server).await?;
         }
     }
 
@@ -158,6 +153,16 @@ impl OutputReader {
         }
         !task.state.is_final()
     }
+}
+
+/// Waits until it is time to look for more output. An error cuts the response off, so that the
+/// client does not take it for the whole output.
+pub(super) async fn wait_for_more(server: &Server) -> io::Result<()> {
+    if server.is_stopping() {
+        return Err(io::Error::other("the server is stopping"));
+    }
+    let slept = server.sleep_while_connected(CHECK_EVERY).await;
+    slept.map_err(|problem| io::Error::other(problem.detail))
 }
 
 /// The token of a task's current lease. A short lease can begin and end between two polls, so the

@@ -49,13 +49,15 @@ fn find(
     };
     let has_more = ids.len() > TASKS_MAX;
     ids.truncate(TASKS_MAX);
-    let reach = queue.reach(&ids);
+    let (reach, ancestors) = (queue.reach(&ids), queue.ancestors(&ids));
     let overflow = |queue: &QueueInfo| overflow(queue, *reach.queues.get(&queue.name)?);
     Ok(Preview {
         tasks: ids.into_iter().map(TaskId::get).collect(),
         has_more,
         dependents: reach.dependents,
         overflows: queue.queues().iter().filter_map(overflow).collect(),
+        waiting_parents: ancestors.waiting.len() as u32,
+        dead_parents: ancestors.dead.into_iter().map(TaskId::get).collect(),
     })
 }
 

@@ -281,7 +281,14 @@ impl Claims {
         by_kind.iter().for_each(|(kind, peak)| call.server.peaks.note(kind, *peak));
     }
 
-    fn respond(&self, answers: impl IntoIterator<Item = Answer>) -> ApiResult<TaskAnswers> {
+    pub(super) fn own(&self) -> &[Claim] {
+        &self.own
+    }
+
+    pub(super) fn respond(
+        &self,
+        answers: impl IntoIterator<Item = Answer>,
+    ) -> ApiResult<TaskAnswers> {
         combine(self.answers(answers)?)
     }
 

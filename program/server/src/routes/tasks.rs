@@ -121,6 +121,7 @@ pub(crate) fn with_filter(route: Route) -> Route {
             "Only tasks whose last error is of the same group as this one, as in the summary.",
             text(limits::NAME_CHARS_MAX),
         )
+        .query("parent", "Only the children of this task.", whole_number())
         .query("added_from", "Only tasks added at this time or later.", time())
         .query("added_before", "Added before.", time())
 }
@@ -287,6 +288,9 @@ fn to_search(call: &AuthorizedCall, search: &TaskQuery) -> queue::Search {
     let mut found = queue::Search::from(convert::filter(&filter)).containing(&search.text);
     if let Some(error) = &search.error {
         found = found.failed_with(error);
+    }
+    if let Some(parent) = search.parent {
+        found = found.child_of(TaskId::new(parent));
     }
     let search = found.showing_payloads_of(is_command_queue, command_queue::searchable_text);
     if call.caller.may_run_commands() {

@@ -2,6 +2,7 @@
 //! attempt fails with that reason. A result that the server can never take is replaced by a note,
 //! since the work is done.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -10,6 +11,7 @@ use tripod_api::work::{self, Completion, Heartbeat, Release};
 use tripod_api::{Claim, ProblemKind, RawValue, Retry, TaskAnswer, TaskState};
 use tripod_client::path_segment;
 
+use super::output::Outbox;
 use crate::protocol::{StepResults, TaskFailure};
 
 /// Longer error texts are cut to this size before they are sent. The server stores even less.
@@ -28,6 +30,7 @@ pub(crate) enum ReportReply {
 pub(super) struct Reports {
     pub(super) requests: Requests,
     pub(super) lease: Duration,
+    pub(super) output: Arc<Outbox>,
 }
 
 fn first_step(steps: &StepResults) -> Option<&String> {
@@ -50,6 +53,21 @@ impl Reports {
             .collect()
     }
 
+    pub(super) async fn send_output(&self) {
+        self.output.deliver(&self.requests).await;
+    }
+
+    /// Sends a report that ends leases. Their output goes first, so that it is whole once a task
+    /// has ended.
+    async fn end(
+        &self,
+        route: &str,
+        claims: &[impl Serialize + Sync],
+    ) -> Result<Vec<TaskAnswer>, QueueError> {
+        self.send_output().await;
+        self.requests.report(route, claims, None).await
+    }
+
     pub(super) async fn save(&self, heartbeat: Heartbeat) -> ReportReply {
         let sent =
             self.requests.report("heartbeat", std::slice::from_ref(&heartbeat), Some(self.lease));
@@ -60,12 +78,12 @@ impl Reports {
         let route =
             format!("release?reason={}", path_segment(&reason[..reason.floor_char_boundary(200)]));
         // If the server refuses, the tasks return anyway when their leases expire.
-        let _ = self.requests.report(&route, releases, None).await;
+        let _ = self.end(&route, releases).await;
     }
 
     pub(super) async fn complete(&self, batch: Vec<Completion>) -> Vec<Claim> {
         let claim = |it: &Completion| Claim { task: it.task, token: it.token };
-        let sent = self.requests.report("complete", &batch, None).await;
+        let sent = self.end("complete", &batch).await;
         for (completion, mut reply) in batch.iter().zip(replies(sent, batch.len())) {
             // One bad result can make the server refuse the whole batch, so send this result again
             // alone.
@@ -99,7 +117,7 @@ impl Reports {
         let step = release.children.keys().next().or(first_step(&release.steps));
         // Treat every error as a refusal, since a 404 or 409 can be about the queue of a child. If
         // it is about the lease instead, reporting the failure has no effect.
-        let sent = self.requests.report("release", std::slice::from_ref(&release), None).await;
+        let sent = self.end("release", std::slice::from_ref(&release)).await;
         let reply = sent.map_or_else(ReportReply::refused, |_| ReportReply::Accepted);
         if let ReportReply::Refused(failure) = reply.with_context(step, "the wait") {
             self.fail(
@@ -137,7 +155,7 @@ impl Reports {
     }
 
     async fn tell(&self, route: &str, claim: &(impl Serialize + Sync)) -> ReportReply {
-        only_reply(self.requests.report(route, std::slice::from_ref(claim), None).await)
+        only_reply(self.end(route, std::slice::from_ref(claim)).await)
     }
 }
 

@@ -91,7 +91,7 @@ impl Worker {
                 "it cannot fork; upgrade the Python package, or leave out --fork".to_owned()
             }
             ProcessEvent::Line(Err(failure)) => failure.error,
-            ProcessEvent::LastWords(_) => return,
+            ProcessEvent::Printed(_) | ProcessEvent::LastWords(_) => return,
             ProcessEvent::Ended { result, .. } => {
                 let loaded = self.template.take().and_then(|template| template.loaded);
                 self.options.limits.budget_bytes += loaded.map_or(0, |it| it.bytes);

@@ -14,7 +14,7 @@ use super::Worker;
 use super::tasks::Task;
 use crate::WorkError;
 use crate::code::Code;
-use crate::process::{Channel, Inherited, ProcessEvent, ProcessOrigin};
+use crate::process::{Channel, NoOutput, ProcessEvent, ProcessOrigin};
 use crate::protocol::{Abilities, Ready, TaskFailure};
 use crate::rules::{KeptMemory, ProcessPhase, ProcessPool, ProcessSnapshot, command_of};
 use crate::server::AttemptReport;
@@ -208,7 +208,15 @@ impl Worker {
     ) -> Option<(u64, Channel)> {
         self.starts.count += 1;
         let (number, events) = (self.starts.count, self.events.clone());
-        let opened = Channel::open(&mut self.runner, &self.options, number, origin, start, events);
+        let opened = Channel::open(
+            &mut self.runner,
+            &self.options,
+            &self.own_output,
+            number,
+            origin,
+            start,
+            events,
+        );
         opened
             .map(|channel| (number, channel))
             .map_err(|error| self.on_failed_start(error.to_string()))
@@ -222,6 +230,12 @@ impl Worker {
         match event {
             ProcessEvent::Line(Ok(message)) => self.on_message(number, message),
             ProcessEvent::Line(Err(failure)) => self.stop(number, Some(failure)),
+            ProcessEvent::Printed(bytes) => {
+                let task = self.processes.get_mut(&number).and_then(|it| it.task.as_mut());
+                if let Some(task) = task.filter(|task| task.is_sent) {
+                    self.server.add_output(task.claim, &mut task.output, &bytes);
+                }
+            }
             ProcessEvent::LastWords(line) => {
                 let words = self.processes.get_mut(&number).map(|process| &mut process.last_words);
                 if let Some(words) = words.filter(|words| words.len() < LAST_WORDS_BYTES_MAX) {
@@ -403,7 +417,7 @@ impl Worker {
 
     pub(super) fn reason_of_end(
         &self,
-        result: &Result<FinishedCommand<Inherited>, NoResult>,
+        result: &Result<FinishedCommand<NoOutput>, NoResult>,
     ) -> String {
         let budget_bytes = self.options.limits.budget_bytes;
         match result {
@@ -419,14 +433,17 @@ impl Worker {
     fn on_ended(
         &mut self,
         number: u64,
-        result: Result<FinishedCommand<Inherited>, NoResult>,
+        result: Result<FinishedCommand<NoOutput>, NoResult>,
         has_read_all: bool,
     ) {
         self.runner.release(number);
         let evicted = result.as_ref().ok().filter(|finished| finished.was_evicted());
         let evicted_at_bytes = evicted.map(|finished| finished.memory_peak_bytes.unwrap_or(0));
         let is_evicted = evicted_at_bytes.is_some();
-        let Some(process) = self.processes.remove(&number) else { return };
+        let Some(mut process) = self.processes.remove(&number) else { return };
+        if let Some(task) = &mut process.task {
+            self.server.finish_output(task.claim, &mut task.output);
+        }
         let budget_bytes = self.options.limits.budget_bytes;
         if !process.last_words.is_empty() {
             tracing::error!("a process has crashed:\n{}", process.last_words.trim_end());
@@ -491,7 +508,7 @@ impl Worker {
     fn on_outgrown(
         &mut self,
         task: &Task,
-        killed: &FinishedCommand<Inherited>,
+        killed: &FinishedCommand<NoOutput>,
         is_evicted: bool,
         reason: String,
     ) {

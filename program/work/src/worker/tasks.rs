@@ -16,7 +16,7 @@ use super::{WaitingTask, Worker};
 use crate::estimates::TaskFacts;
 use crate::protocol::{HeartbeatAnswer, ProcessMessage, TaskFailure, WaitRequest};
 use crate::rules::{Placement, ProcessPhase};
-use crate::server::{AttemptReport, ReportReply};
+use crate::server::{AttemptReport, ReportReply, TaskOutput};
 use crate::time_slice::{TimeSlice, UNUSED_AFTER};
 
 /// A leased task that has not started within this time goes back to its queue, since another worker
@@ -34,6 +34,7 @@ pub(super) struct Task {
     pub(super) attempts: [u32; 2],
     pub(super) facts: TaskFacts,
     pub(super) memory: Assignment,
+    pub(super) output: TaskOutput,
     /// When the task's time began, and its time limit.
     timeout: Option<(Instant, Duration)>,
     /// Whether that time is over. The task stops only when the server says so, since time without a
@@ -184,6 +185,7 @@ impl Worker {
             claim: lease.claim(),
             attempts: [lease.attempt, lease.attempts_max],
             memory,
+            output: TaskOutput::default(),
             timeout: timeout.map(|timeout| (leased, timeout)),
             is_overdue: false,
             failure: None,
@@ -337,9 +339,10 @@ impl Worker {
             (process.phase != ProcessPhase::Ending).then(|| self.runner.rest(number, Some(ran)));
         // After a kill for memory, a part of the work may be missing. The end of the process
         // decides what follows.
-        let Some(task) = process.task.take_if(|_| usage.is_none_or(|it| !it.is_killed)) else {
+        let Some(mut task) = process.task.take_if(|_| usage.is_none_or(|it| !it.is_killed)) else {
             return process.channel.close();
         };
+        self.server.finish_output(task.claim, &mut task.output);
         let report = task.failure.map_or(report, AttemptReport::Fail);
         self.server.report(task.claim, report, usage.map(|it| it.peak_bytes));
         let Some(usage) = usage else { return };

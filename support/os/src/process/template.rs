@@ -1,10 +1,11 @@
 //! Starts a process by asking a *template* to fork: a program that has loaded what all its forks
 //! need.
 //!
-//! The request is a line on the template's socket, with two descriptors: the standard input of the
-//! fork, and a socket for the answer. The template forks twice, and waits for the process in the
-//! middle. The fork is then a child of this process, which is a subreaper. The answer is the ID of
-//! the fork in decimal digits, and ends when the template closes that socket.
+//! The request is a line on the template's socket, with four descriptors: the standard input of the
+//! fork, a socket for the answer, and the fork's standard output and standard error. The template
+//! forks twice, and waits for the process in the middle. The fork is then a child of this process,
+//! which is a subreaper. The answer is the ID of the fork in decimal digits, and ends when the
+//! template closes that socket.
 
 use std::ffi::OsString;
 use std::io::{self, IoSlice, Read, Write};
@@ -22,24 +23,31 @@ use super::launch::Redirected;
 /// second.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
-/// The socket that is the standard input of a template.
 #[derive(Debug)]
-pub struct Template(Mutex<UnixStream>);
+pub struct Template {
+    /// Its standard input.
+    socket: Mutex<UnixStream>,
+    /// The inodes of the pipes that it has got as standard output and standard error. A fork
+    /// replaces only these, since the program may have redirected its streams.
+    pipes: [u64; 2],
+}
 
 impl Template {
-    pub fn new(socket: UnixStream) -> Self {
-        Self(Mutex::new(socket))
+    pub fn new(socket: UnixStream, pipes: [u64; 2]) -> Self {
+        Self { socket: Mutex::new(socket), pipes }
     }
 
-    /// Starts a fork with the standard input, the variables and the control group of `child`.
+    /// Starts a fork with the streams, the variables and the control group of `child`.
     /// Blocks until the fork exists, and returns its ID.
     pub fn fork(&self, child: Redirected) -> io::Result<i32> {
         let input = child.stdin.as_ref().ok_or(io::ErrorKind::InvalidInput)?;
         let (answer, theirs) = UnixStream::pair()?;
         answer.set_read_timeout(Some(ANSWER_WITHIN))?;
         // The template takes one request at a time.
-        let socket = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        send(&socket, &request(&child.variables), &[input.as_fd(), theirs.as_fd()])?;
+        let socket = self.socket.lock().unwrap_or_else(PoisonError::into_inner);
+        let descriptors =
+            [input.as_fd(), theirs.as_fd(), child.stdout.as_fd(), child.stderr.as_fd()];
+        send(&socket, &request(&child.variables, self.pipes), &descriptors)?;
         drop(theirs);
         let mut text = String::new();
         answer.take(1_000).read_to_string(&mut text)?;
@@ -63,17 +71,15 @@ fn is_child(pid: i32) -> bool {
 
 /// Variables that are not UTF-8 are left out. They can only be the user's, which the template has
 /// already.
-fn request(variables: &[(OsString, OsString)]) -> String {
+fn request(variables: &[(OsString, OsString)], pipes: [u64; 2]) -> String {
     let texts =
         variables.iter().filter_map(|(name, value)| Some((name.to_str()?, value.to_str()?)));
-    format!(
-        "{}\n",
-        serde_json::json!({ "fork": { "variables": serde_json::Value::from_iter(texts) } })
-    )
+    let variables = serde_json::Value::from_iter(texts);
+    format!("{}\n", serde_json::json!({ "fork": { "variables": variables, "pipes": pipes } }))
 }
 
 fn send(socket: &UnixStream, line: &str, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(4))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(descriptors));
     let parts = [IoSlice::new(line.as_bytes())];

@@ -147,12 +147,15 @@ impl<'a> CommandColumns<'a> {
         numbers.sort_unstable();
         numbers.dedup();
         let texts: Vec<&str> = numbers.iter().map(|number| &*log.commands[number].text).collect();
-        let (prefix, suffix) = common_ends(&texts);
+        let (prefix, suffix) = if log.has_names { ("", "") } else { common_ends(&texts) };
         let chars_max = TEXTS_CHARS_MAX / texts.len().max(1);
         let chars_max = chars_max.clamp(TEXT_CHARS_MIN, TEXT_CHARS_MAX);
-        let middle =
-            |text: &&'a str| truncate(&text[prefix.len()..text.len() - suffix.len()], chars_max);
-        Self { prefix, suffix, text: texts.iter().map(middle).collect(), number: Deltas(numbers) }
+        let text = |(number, text): (&u64, &'a str)| {
+            let middle = truncate(&text[prefix.len()..text.len() - suffix.len()], chars_max);
+            if log.has_names { format!("{}: {middle}", log.title(*number)).into() } else { middle }
+        };
+        let text = numbers.iter().zip(texts).map(text).collect();
+        Self { prefix, suffix, text, number: Deltas(numbers) }
     }
 }
 

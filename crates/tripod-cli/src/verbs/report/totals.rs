@@ -14,8 +14,8 @@ pub(super) struct RunTotals {
     commands: u64,
     succeeded: u64,
     pub(super) failed: u64,
-    /// Commands that were started and have no final result. A summary counts the commands that the
-    /// run has killed as failed.
+    /// Commands that were started and have no final result. If the run has a summary, they are
+    /// among the `failed` ones.
     unfinished: u64,
     not_run: u64,
     /// Tasks that did not have to run.
@@ -40,6 +40,7 @@ impl RunTotals {
         let attempts = |end| log.attempts.iter().filter(|a| a.end == end).count() as u64;
         let succeeded = commands(Some(AttemptEnd::Succeeded));
         let failed = commands(Some(AttemptEnd::Failed));
+        let stopped = commands(Some(AttemptEnd::Unfinished));
         let skipped = log.commands.values().filter(|command| command.skip.is_some()).count() as u64;
         let not_run = commands(None) - skipped;
         let memory_sampled = log.memory.iter().map(|(_, sample)| sample.memory_used_bytes).max();
@@ -66,9 +67,15 @@ impl RunTotals {
             exit_code: log.summary.as_ref().map(|summary| summary.exit_code),
         };
         match log.summary {
-            Some(Summary { commands, succeeded, failed, not_run, skipped, .. }) => {
-                Self { commands, succeeded, failed, not_run, skipped, ..counted }
-            }
+            Some(Summary { commands, succeeded, failed, not_run, skipped, .. }) => Self {
+                commands,
+                succeeded,
+                failed,
+                unfinished: stopped.min(failed),
+                not_run,
+                skipped,
+                ..counted
+            },
             None => counted,
         }
     }

@@ -244,7 +244,14 @@ impl CommandExplanation<'_> {
 
     fn write_waits(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let LimitTimes {
-            jobs_ms, processors_ms, memory_ms, others_ms, output_ms, workers_ms, ..
+            jobs_ms,
+            processors_ms,
+            memory_ms,
+            others_ms,
+            delay_ms,
+            output_ms,
+            workers_ms,
+            ..
         } = self.waited;
         let waits = [
             (
@@ -259,6 +266,7 @@ impl CommandExplanation<'_> {
             (workers_ms, "for workers".to_owned()),
             (memory_ms, "for memory".to_owned()),
             (others_ms, "for other commands of the machine, or a resource".to_owned()),
+            (delay_ms, "for --delay or --retry-delay".to_owned()),
             (output_ms, "for results to be written".to_owned()),
         ];
         let waits: Vec<String> = waits

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::looks::inspect;
-use super::{HOSTILE, HOSTILE_SHOWN, Scene, add_dead_tasks};
+use super::{HOSTILE, HOSTILE_SHOWN, Scene};
 use crate::browser::Browser;
 use crate::harness::server::Server;
 use crate::serve_steps::report;
@@ -76,21 +76,4 @@ fn workers_are_listed_with_their_memory_and_tasks() {
     until_texts(browser, "td.arguments", &[r#"to: "Müller""#; 2]);
     inspect(browser, "arguments");
     browser.assert_faultless();
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_server_without_histories_shows_the_failed_attempts() {
-    let Some(mut scene) = Scene::new() else { return };
-    scene.browser.prepare(
-        "{ const real = fetch; window.fetch = async (url, options) =>
-            /history|status/.test(url) ? new Response('', { status: 404 }) : real(url, options); }",
-    );
-    add_dead_tasks(&scene.server, "mail", &[TRACEBACK]);
-    scene.open("/#/tasks/1");
-    until_texts(&mut scene.browser, "[aria-label='Failed attempts'] pre", &[TRACEBACK]);
-    inspect(&mut scene.browser, "failures");
-    scene.browser.click("nav a", "Workers");
-    scene.browser.until_text("too old to list all workers");
-    scene.browser.assert_faultless();
 }

@@ -83,10 +83,10 @@ fn times_are_those_of_the_server_in_the_zone_of_the_browser() {
     let until_time = |browser: &mut Browser, time: &str| {
         browser.until(&format!("!!document.querySelector('time[title=\"{time}\"]')"));
     };
-    until_time(&mut scene.browser, "2100-01-01 05:45:00");
+    until_time(&mut scene.browser, "2100-01-01 05:45:00 UTC+05:45");
     scene.browser.send("Emulation.setTimezoneOverride", json!({ "timezoneId": "Europe/Berlin" }));
-    until_time(&mut scene.browser, "2100-01-01 01:00:00");
-    until_time(&mut scene.browser, "2100-07-01 02:00:00");
+    until_time(&mut scene.browser, "2100-01-01 01:00:00 UTC+01:00");
+    until_time(&mut scene.browser, "2100-07-01 02:00:00 UTC+02:00");
     scene.browser.click("button", "Local time");
     until_time(&mut scene.browser, "2100-07-01 00:00:00 UTC");
     scene.open("/#/metrics?query=up");

@@ -264,7 +264,7 @@ fn kinds_have_figures_a_range_and_values_under_the_pointer(browser: &mut Browser
 fn until_hours(browser: &mut Browser, hours: u32) {
     let ms = |which| {
         format!(
-            "Date.parse(`2000-01-01T${{document.querySelector('.times').{which}Child.innerText}}Z`)"
+            "Date.parse(`2000-01-01T${{document.querySelector('.times').{which}Child.innerText.slice(0, 8)}}Z`)"
         )
     };
     browser.until(&format!(

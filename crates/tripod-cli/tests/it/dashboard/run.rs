@@ -211,6 +211,10 @@ fn a_client_with_the_token_gets_the_last_state_also_after_a_signal() {
         wait(run.child);
         let last: Value = serde_json::from_reader(body).unwrap();
         assert_eq!(last["exit_code"], exit_code);
+        let unfinished = u64::from(signal.is_some());
+        assert_eq!(json!([last["failed"], last["unfinished"]]), json!([1, unfinished]));
+        let summary = last["summary"].as_str().unwrap();
+        assert_eq!(summary.contains("1 failed, 1 unfinished"), signal.is_some(), "{summary}");
         assert!(last["failures"].to_string().contains("<b>secret"), "{last}");
     }
 }

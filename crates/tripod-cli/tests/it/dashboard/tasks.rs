@@ -81,10 +81,13 @@ fn a_change_of_100_000_tasks_stops_and_reports_what_the_server_has_done() {
     scene.browser.click("dialog button", "Cancel 100,000 tasks");
     scene.browser.until("document.querySelector('.toast progress').value >= 0.02");
     scene.browser.click(".toast button", "Stop");
-    let report = scene.browser.until("!document.querySelector('.toast progress') && document.querySelector('.toast p').innerText");
+    let report = scene.browser.until("document.querySelector('.toast button').innerText === 'Close' && document.querySelector('.toast p').innerText");
     let cancelled = scene.count("default", "cancelled");
     assert!(cancelled < 100_000);
-    assert_eq!(report.as_str().unwrap().replace(',', ""), format!("{cancelled} tasks cancelled"));
+    assert_eq!(
+        report.as_str().unwrap().replace(',', ""),
+        format!("{cancelled} tasks cancelled {} remaining", 100_000 - cancelled)
+    );
     scene.browser.assert_faultless();
 }
 

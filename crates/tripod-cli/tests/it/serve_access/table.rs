@@ -64,8 +64,13 @@ impl Client<'_> {
         let lease = holder.send("POST", "/v1/leases", &json!({})).body["leases"][0].clone();
         assert!(lease["token"].is_u64(), "{lease}");
         let claims = json!({ "claims": [{ "task": lease["task"], "token": lease["token"] }] });
+        let mut output = claims.clone();
+        (output["claims"][0]["from"], output["claims"][0]["base64"]) = (json!(0), json!("eA=="));
+        let may_print = || self.send("POST", "/v1/leases/output", &output).status == 200;
+        let has_printed = may_print();
         let may = self.send("POST", "/v1/leases/complete", &claims).status == 200;
         holder.send("POST", "/v1/leases/complete", &claims);
+        assert_eq!((has_printed, may_print()), (may, false));
         may
     }
 }
@@ -96,6 +101,7 @@ fn try_row(row: &str, client: &Client<'_>, holder: &Client<'_>) -> bool {
                 get("/v1/tasks/1/outcomes"),
                 get("/v1/tasks/1/family"),
                 get("/v1/last-runs"),
+                get("/v1/kinds"),
                 get("/v1/workers"),
                 get("/v1/workers/status"),
                 get("/v1/incidents"),

@@ -31,11 +31,11 @@ fn check(kind: ColumnKind, points: &[(i64, f64)], expected: &[(i64, f64)]) {
 
 #[test]
 fn of_each_interval_the_last_point_is_kept_where_it_was() {
-    let points: Vec<_> = (1..=30).map(|time| (time, time as f64)).collect();
-    check(ColumnKind::Gauge, &points, &[(10, 10.0), (20, 20.0), (30, 30.0)]);
+    let points: Vec<_> = (1..=30).map(|time| (time, 7.0)).collect();
+    check(ColumnKind::Gauge, &points, &[(10, 7.0), (20, 7.0), (30, 7.0)]);
     // An interval ends at a multiple of the step, so 11 begins the next one.
     check(ColumnKind::Gauge, &[(9, 1.0), (11, 2.0)], &[(9, 1.0), (11, 2.0)]);
-    check(ColumnKind::Gauge, &[(-10, 1.0), (-9, 2.0), (0, 3.0)], &[(-10, 1.0), (0, 3.0)]);
+    check(ColumnKind::Gauge, &[(-10, 1.0), (-9, 3.0), (0, 3.0)], &[(-10, 1.0), (0, 3.0)]);
 }
 
 #[test]
@@ -43,7 +43,13 @@ fn a_cumulative_series_keeps_its_first_point_and_those_around_a_reset() {
     let points = [(1, 5.0), (4, 8.0), (6, 1.0), (9, 2.0), (15, 3.0), (16, 0.0), (17, 4.0)];
     let expected = [(1, 5.0), (4, 8.0), (6, 1.0), (9, 2.0), (15, 3.0), (16, 0.0), (17, 4.0)];
     check(ColumnKind::Cumulative, &points, &expected);
-    check(ColumnKind::Gauge, &points, &[(9, 2.0), (17, 4.0)]);
+}
+
+#[test]
+fn a_gauge_keeps_its_peaks_and_dips() {
+    let points = [(1, 5.0), (4, 8.0), (6, 1.0), (9, 2.0), (15, 3.0), (16, 2.5), (17, 4.0)];
+    check(ColumnKind::Gauge, &points, &[(4, 8.0), (6, 1.0), (9, 2.0), (16, 2.5), (17, 4.0)]);
+    check(ColumnKind::Gauge, &[(3, 7.0), (5, f64::NAN)], &[(3, 7.0), (5, f64::NAN)]);
 }
 
 #[test]

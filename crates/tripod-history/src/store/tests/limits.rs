@@ -24,7 +24,7 @@ fn files_go_when_all_in_them_is_too_old() {
     assert_eq!(stats.blocks, sizes(&disk).0);
     assert_eq!(stats.disk_bytes, sizes(&disk).1 as u64);
     // The coarser tier keeps 600 s, the finer one 80 s, each up to one merged block longer.
-    let found = points(&store, "gauge", 0, i64::MAX, 0);
+    let found = points(&store, "count", 0, i64::MAX, 0);
     let oldest = 4000 - found[0].time_ms / 1000;
     assert!((600..600 + 30 * 5 + 30).contains(&oldest), "{oldest}");
     let fine = found.windows(2).position(|pair| pair[1].time_ms - pair[0].time_ms == 1000);
@@ -93,6 +93,28 @@ fn no_file_operation_holds_a_lock_that_a_tick_or_a_query_needs() {
     points(&store, "count", 0, 300_000, 0);
     let operations: std::collections::BTreeSet<_> = operations.try_iter().collect();
     assert_eq!(operations.len(), 5, "{operations:?}");
+}
+
+#[test]
+fn a_store_leaves_the_disk_and_returns_to_it_without_losing_a_point() {
+    let disk = Arc::new(SimDisk::default());
+    let (store, _) = open(&disk, small(), 0);
+    let block_files =
+        || disk.sim().files.keys().filter(|it| it.extension() == Some("block".as_ref())).count();
+    run(&store, 1..=30);
+    assert!(block_files() > 0);
+    store.keep_off_disk(true);
+    for second in 31..=70 {
+        assert!(run(&store, second..=second).is_empty());
+        assert_eq!(
+            (block_files(), values(&store, "count", 0, 99_000, 0).len()),
+            (0, second as usize)
+        );
+    }
+    store.keep_off_disk(false);
+    store.flush(70_000).expect("a disk that works");
+    drop(store);
+    assert_eq!(values(&open(&disk, small(), 71_000).0, "count", 0, 99_000, 0).len(), 70);
 }
 
 #[test]

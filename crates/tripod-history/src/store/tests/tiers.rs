@@ -58,11 +58,50 @@ fn thirty_days_fit_the_tiers_and_growth_stays_what_it_was() {
 }
 
 #[test]
+fn a_day_through_a_stop_and_a_crash_keeps_the_peaks_and_last_values_of_every_period() {
+    let (disk, mut random) = (Arc::new(SimDisk::default()), fastrand::Rng::with_seed(127));
+    let mut recorded = Vec::new();
+    for (seconds, is_stop) in
+        [(1..=30_007, true), (30_020..=60_003, false), (60_020..=86_400, true)]
+    {
+        let (store, findings) = open(&disk, StoreConfig::default(), seconds.start() * 1000);
+        assert_eq!(findings, []);
+        let gauge = store.column(&named("gauge"), ColumnKind::Gauge);
+        let mut written = recorded.len();
+        for time_ms in seconds.clone().map(|second| second * 1000) {
+            let value = if random.u32(..2_000) == 0 { random.f64() * 1e9 } else { random.f64() };
+            store.append(time_ms, &[(gauge, value)]).expect("a tick in order");
+            recorded.push(Point { time_ms, value });
+            if store.maintain(time_ms).expect("a disk that works").blocks_written > 0 {
+                written = recorded.len();
+            }
+        }
+        match is_stop {
+            true => drop(store.flush(seconds.end() * 1000).expect("a disk that works")),
+            false => recorded.truncate(written),
+        }
+    }
+    let (store, _) = open(&disk, StoreConfig::default(), 86_401_000);
+    let of_periods = |points: &[Point]| -> Vec<[f64; 2]> {
+        let period = |point: &Point| (point.time_ms - 1) / 300_000;
+        let last_and_peak = |points: &[Point]| {
+            [points[points.len() - 1].value, points.iter().map(|it| it.value).fold(0.0, f64::max)]
+        };
+        points.chunk_by(|one, next| period(one) == period(next)).map(last_and_peak).collect()
+    };
+    for step_ms in [0, 15_000, 300_000] {
+        let found = of_periods(&values(&store, "gauge", 0, 86_400_000, step_ms));
+        assert_eq!(found.len(), 288);
+        assert_eq!(found, of_periods(&recorded), "with a step of {step_ms} ms");
+    }
+}
+
+#[test]
 fn a_query_takes_the_coarsest_tier_that_suffices_and_each_moment_once() {
     let store = Store::in_memory(small()).expect("a good configuration");
     run(&store, 1..=400);
     let steps = |start: i64, end: i64, step: i64| -> Vec<i64> {
-        let points = points(&store, "gauge", start * 1000, end * 1000, step);
+        let points = points(&store, "count", start * 1000, end * 1000, step);
         let mut steps: Vec<i64> =
             points.windows(2).map(|pair| (pair[1].time_ms - pair[0].time_ms) / 1000).collect();
         steps.dedup();

@@ -1,13 +1,14 @@
 // The totals of the run, and the failures.
 
-const { totals } = data;
+// A summary has the commands that the run has stopped among the failed ones.
+const stopped = data.totals.state === 'ended' ? data.totals.unfinished : 0;
+const totals = { ...data.totals, commands: data.totals.commands - stopped, failed: data.totals.failed - stopped };
 
 function verdict() {
   const { commands: ended, failed, unfinished, not_run: notRun, skipped } = totals;
   const parts = [];
   if (failed) {
     const text = `${plural(failed, 'command')} failed`;
-    // Commands that the run has stopped count as failed, but have no output to show.
     const link = data.failures.length ? element('a', { href: '#failures' }, text) : text;
     parts.push('✕ ', link, ` of ${count(ended)} that ended.`);
   } else if (ended) {
@@ -46,7 +47,7 @@ function figures() {
 
 function showSummary() {
   const name = data.directory.split('/').at(-1);
-  const started = timeOfDay(0, { dateStyle: 'long', timeStyle: 'short' });
+  const started = timeOfDay(0, { dateStyle: 'long', timeStyle: 'long' });
   const template = data.template.join(' ');
   document.title = `${template} – run ${name}`;
   byId('run').textContent =

@@ -23,6 +23,7 @@ const TABLE = [
     value: last('end'),
     cell: ({ last }) => [reasonOf(last) || endOf(last).label],
   },
+  ...totals.memory_pauses ? [figure('Paused', 'paused_ms', duration, '')] : [],
   figure('Memory', 'memory_peak_bytes', size, ''),
   figure('Processors', 'processor_ms', duration, 'extra'),
   figure('Started', 'start_ms', (ms) => elapsed(ms), 'extra'),

@@ -40,7 +40,7 @@ function elapsed(ms, stepMs = 1000) {
 }
 
 /** The time of day; pauses between a run and its resumption are not part of `ms`. */
-function timeOfDay(ms, options = { timeStyle: 'medium' }) {
+function timeOfDay(ms, options = { timeStyle: 'long' }) {
   const [startMs, startUnixMs] = data.periods.findLast(([startMs]) => startMs <= ms);
   return new Date(startUnixMs + ms - startMs).toLocaleString('en-GB', options);
 }
