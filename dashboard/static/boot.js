@@ -236,8 +236,8 @@ const openChannel = (name) => withStore('BroadcastChannel', (Channel) => new Cha
 
 /** A proxy may have several servers under one host name, so each path has its own token. */
 const TOKEN = `tripod-token ${address('.').pathname}`;
-/** The places where a token may be stored; the first token found is used. Earlier versions used a key without the path. */
-const PLACES = [TOKEN, 'tripod-token'].flatMap((key) => [['sessionStorage', key], ['localStorage', key]]);
+/** The places where a token may be stored; the first token found is used. */
+const PLACES = [['sessionStorage', TOKEN], ['localStorage', TOKEN]];
 const keptAt = ([name, key]) => withStore(name, (store) => store.getItem(key));
 const keptToken = () => PLACES.map(keptAt).find(Boolean) ?? '';
 const clear = ([name, key]) => withStore(name, (store) => store.removeItem(key));

@@ -54,7 +54,7 @@ class Adding(ServerCase):
         for mistake, message in [
             (lambda: run.add("1", key="acme"), r"\.options\(key="),
             (lambda: run.options(retries=3), "unknown option 'retries'"),
-            (lambda: run.options(delay="10 months"), "invalid duration"),
+            (lambda: run.options(delay="10M"), "invalid duration"),
             (lambda: run.add("x" * 20_000_000), "16"),
             (lambda: self.app.task(kind="run")(tasks.fill), "tasks.run already has the kind"),
             (lambda: tripod.App("mial", url=self.url).task(tasks.run).add(""), "mial"),

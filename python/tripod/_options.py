@@ -18,9 +18,22 @@ Duration = float | str | timedelta
 # The beginnings of the labels that name the hook of a task, and that mark a hook. The task's own kind follows.
 HOOK_LABEL, END_LABEL = "tripod.on_end.", "tripod.end_of."
 
-_UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}
+# The units of the program's options. `M` is missing there too, since it could be minutes or months.
+_UNITS = {
+    "ns nsec nanos": 1e-9,
+    "us µs usec": 1e-6,
+    "ms msec millis": 0.001,
+    "s sec secs second seconds": 1,
+    "m min mins minute minutes": 60,
+    "h hr hrs hour hours": 3600,
+    "d day days": 86_400,
+    "w wk wks week weeks": 604_800,
+    "month months": 2_630_016,
+    "y yr yrs year years": 31_557_600,
+}
+_UNIT_SECONDS = {name: seconds for names, seconds in _UNITS.items() for name in names.split()}
 _SIZE = re.compile(r"\d+(\.\d+)?\s*([kmgt]i?)?b?", re.IGNORECASE)
-_PART = re.compile(r"(\d+(?:\.\d+)?)\s*(ms|min|[smhd])\s*")
+_PART = re.compile(r"(\d+(?:\.\d+)?)\s*([a-zA-Zµ]+)\s*")
 
 
 class TakesOutcome(Protocol):
@@ -89,9 +102,10 @@ def milliseconds(duration: Duration) -> int:
         duration = duration.total_seconds()
     elif isinstance(duration, str):
         parts = _PART.findall(duration)
-        if not parts or _PART.sub("", duration).strip():
+        has_known_units = all(unit != "M" and unit.lower() in _UNIT_SECONDS for _, unit in parts)
+        if not (parts and has_known_units) or _PART.sub("", duration).strip():
             raise ValueError(f"invalid duration {duration!r}; write 500ms, 30s, 10min, 2h or 1d")
-        duration = sum(float(number) * _UNIT_SECONDS[unit] for number, unit in parts)
+        duration = sum(float(number) * _UNIT_SECONDS[unit.lower()] for number, unit in parts)
     return max(0, math.ceil(round(duration * 1000, 3)))
 
 

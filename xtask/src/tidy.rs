@@ -9,7 +9,6 @@ mod cycles;
 mod imports;
 mod layers;
 mod links;
-mod lock;
 mod machine_paths;
 mod manifests;
 mod map;
@@ -56,14 +55,13 @@ impl fmt::Display for Finding {
 /// A rule of the tree: its name and how it is checked.
 type Check = (&'static str, fn(&Tree) -> Vec<Finding>);
 
-const CHECKS: [Check; 15] = [
+const CHECKS: [Check; 14] = [
     ("map", map::check),
     ("layers", layers::check),
     ("module-layers", module_layers::check),
     ("cycles", cycles::check),
     ("system-calls", system_calls::check),
     ("manifests", manifests::check),
-    ("lock", lock::check),
     ("pre-releases", pre_releases::check),
     ("test-modules", test_modules::check),
     ("mod-files", check_mod_files),

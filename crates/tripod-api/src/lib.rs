@@ -29,7 +29,39 @@
 //! | [`Queue`] | read the state of a queue |
 //! | [`Problem`] | learn why a request failed |
 //!
-//! The [modules](#modules) have the rest, by topic. A worker begins with [`work`].
+//! A worker begins with [`work`].
+//!
+//! # More about one task
+//! These routes are below `GET /v1/tasks/{id}`.
+//!
+//! | question | route | answer |
+//! |---|---|---|
+//! | Why is the task not running? | `why` | [`Why`] |
+//! | When and where has it run? | `history` | [`History`] |
+//! | How did its earlier attempts fail? | `failures` | [`FailedAttempts`] |
+//! | Which steps has it saved? | `steps` | [`Steps`] |
+//! | What became of its children and dependencies? | `outcomes` | [`Outcomes`] |
+//! | Which tasks are its relatives? | `family` | [`Family`] |
+//! | Which tasks wait for it? | `dependents` | [`Dependents`] |
+//!
+//! # Many tasks
+//! A [`Submission`] adds one task or several. A [`TaskQuery`] selects tasks, and a [`Summary`]
+//! counts them. A [`BulkAction`] changes the tasks of a [`Selection`], and a [`Preview`] shows
+//! beforehand what else that would change. `GET /v1/events` sends a [`TaskEvent`] for each change
+//! that matches an [`EventFilter`].
+//!
+//! # The server
+//! | question | route | answer |
+//! |---|---|---|
+//! | Which queues are there, with which limits? | `GET /v1/queues` | [`QueueStates`] |
+//! | Which schedules are there? | `GET /v1/schedules` | [`ScheduleStates`] |
+//! | Which commands run now? | `GET /v1/commands` | [`Workload`] |
+//! | What needs attention? | `GET /v1/incidents` | [`RatedIncidents`] |
+//! | Which queues do workers ask for? | `GET /v1/workers` | [`Workers`] |
+//! | Which workers are there, and what do they run? | `GET /v1/workers/status` | [`WorkerStates`] |
+//! | Which kinds of tasks fail, or are slow? | `GET /v1/kinds` | [`KindHistory`] |
+//! | Which servers form the cluster? | `GET /v1/cluster` | [`Cluster`] |
+//! | What may the caller do? | `GET /v1/access` | [`Access`] |
 //!
 //! # Conventions
 //! - Timestamps are RFC 3339 text ([`Time`]); the server writes them in UTC. Durations are numbers,
@@ -68,31 +100,47 @@ mod submission;
 mod summary;
 mod task;
 mod time;
-mod topics;
 mod why;
 pub mod work;
 mod worker;
 mod workload;
 
-pub use command::Command;
-pub use filter::Filter;
-pub use problem::Problem;
-pub use queue::Queue;
-pub use serde_json::value::{RawValue, to_raw_value as to_raw};
-pub use submission::Added;
-pub use task::{NewTask, Priority, Task, TaskPage, TaskState};
-pub use time::Time;
-
-#[doc(inline)]
-pub use topics::*;
-
-// Every item of a topic can also be imported from the root. A glob keeps the items off the first
-// page.
-#[doc(no_inline)]
-pub use topics::{
-    adding_tasks::*, holding_tasks::*, many_tasks::*, queues_and_schedules::*, running_commands::*,
-    server_state::*, task_details::*,
+pub use access::{Access, Session, SignIn, SignInCode};
+pub use attempt::{FailedAttempt, FailedAttempts};
+pub use claim::{Claim, Retry};
+pub use cluster::{Cluster, Invitation, Member};
+pub use command::{
+    ANY_MEMBER, COMMAND_QUEUE, Command, OutputRange, Stream, WAITS_IN_LINE, Word, command_queue_of,
+    is_command_queue,
 };
+pub use demand::{Demand, Workers};
+pub use event::{EventFilter, Missed, TaskEvent};
+pub use filter::{BulkAction, Filter, QueryError, Rescheduling, Selection, TaskQuery};
+pub use given::{GivenSchedule, GivenTask};
+pub use history::{History, LastState, Start, StartOutcome};
+pub use incident::{Incident, IncidentKind, Incidents, RatedIncident, RatedIncidents, Severity};
+pub use kinds::{EndedLeases, KindHistory, KindWork};
+pub use outline::{Family, LastRun, LastRuns, Relative, StepOutline, TaskOutline};
+pub use policy::{Policy, QueueState, QueueStates, Recipient};
+pub use preview::{Overflow, Preview, PreviewRequest};
+pub use problem::{Problem, ProblemKind};
+pub use queue::{
+    NewSchedule, Queue, QueueSettings, Queues, Rate, Retention, Schedule, ScheduleState,
+    ScheduleStates, Schedules, StateCounts,
+};
+pub use rate::ParseRateError;
+pub use serde_json::value::{RawValue, to_raw_value as to_raw};
+pub use step::{Child, Outcome, Outcomes, Step, Steps};
+pub use submission::{Added, AddedTasks, GivenSubmission, NewTasks, Submission};
+pub use summary::{ErrorCount, ReasonCount, Summary};
+pub use task::{
+    Backoff, Dependents, Durability, End, Holder, NewTask, Priority, Task, TaskAnswer, TaskAnswers,
+    TaskList, TaskPage, TaskState, Unique,
+};
+pub use time::{ParseTimeError, Time};
+pub use why::{Reason, ReasonKind, Why};
+pub use worker::{RunningTask, WorkerState, WorkerStates};
+pub use workload::{Estimate, FailedCommand, Machine, Run, RunningCommand, Workload};
 
 /// The default port of a server: `TRIP` on a phone keypad.
 pub const DEFAULT_PORT: u16 = 8747;

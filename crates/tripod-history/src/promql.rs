@@ -23,7 +23,6 @@ mod value;
 
 use std::rc::Rc;
 
-pub(crate) use date::day_number;
 pub(crate) use error::{ErrorKind, QueryError};
 pub use limits::Limits;
 pub(crate) use lower::{selectors, series_selector};

@@ -3,7 +3,6 @@
 
 pub(crate) mod acquire_when_free;
 pub(crate) mod allocator;
-mod block_on;
 pub(crate) mod budget;
 pub(crate) mod buffer;
 pub(crate) mod counting;

@@ -60,7 +60,6 @@
 
 mod block;
 mod checksum;
-mod crc;
 mod event;
 mod hold;
 mod lanes;

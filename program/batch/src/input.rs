@@ -41,7 +41,6 @@ mod sheet;
 pub mod splitter;
 mod table;
 mod text;
-mod utf16;
 mod words;
 
 /// The limits on reading ahead of the commands: the number of batches in flight, the arguments in

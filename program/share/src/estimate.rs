@@ -10,11 +10,9 @@ use std::ffi::OsString;
 use std::io;
 use std::time::{Duration, SystemTime};
 
-use tripod_machine::estimates::Learning;
 use tripod_machine::rules::processors;
 use tripod_machine::tuning;
 use tripod_os::process::reaper::ExitStatus;
-use tripod_text::console::say;
 use tripod_text::units::unix_ms;
 
 use identity::CommandIdentity;
@@ -83,9 +81,6 @@ pub(super) struct Estimate {
     identity: CommandIdentity,
     /// The file of earlier runs; `None` with `--no-learn`, or if the user has no data directory.
     file: Option<RunFile>,
-    /// A run that an earlier version of Tripod has stored in its own format. It is copied to `file`
-    /// with the next run.
-    legacy_run: Option<LearnedRun>,
     expected: Expectation,
     /// Whether nothing has run in the project, and nothing was forgotten there.
     is_new_project: bool,
@@ -97,14 +92,7 @@ impl Estimate {
     pub(super) fn of(words: &[OsString], learns: bool) -> Self {
         let identity = CommandIdentity::of(words);
         let file = learns.then(|| RunFile::of(&identity)).flatten();
-        let mut runs = file.as_ref().map(RunFile::read).unwrap_or_default();
-        let supersedes_legacy_run =
-            runs.iter().any(|run| run.identity == identity || run.forgets(&identity));
-        let legacy_run = file
-            .as_ref()
-            .filter(|_| !supersedes_legacy_run)
-            .and_then(|_| read_legacy_run(words, identity));
-        runs.extend(legacy_run);
+        let runs = file.as_ref().map(RunFile::read).unwrap_or_default();
         let jobs_exceed_memory = runs
             .iter()
             .rfind(|run| run.identity == identity)
@@ -115,7 +103,6 @@ impl Estimate {
             jobs_exceed_memory,
             identity,
             file,
-            legacy_run,
         }
     }
 
@@ -170,9 +157,7 @@ impl Estimate {
             processor_time,
             ..new_run(self.identity, outcome)
         };
-        if let Err(error) =
-            file.update(|runs| runs.extend(self.legacy_run.into_iter().chain([run])))
-        {
+        if let Err(error) = file.update(|runs| runs.push(run)) {
             tracing::warn!(%error, "cannot save the estimates");
         }
     }
@@ -280,25 +265,6 @@ fn new_run(identity: CommandIdentity, outcome: RunEnding) -> LearnedRun {
         jobs_exceed_memory: false,
         processor_time: Duration::ZERO,
     }
-}
-
-/// Reads the estimate for this command from the older file format, which stores a summary instead
-/// of individual runs. There, the key of a command (its kind) is the directory and the words,
-/// joined by NUL. The name of the file is the checksum of the key modulo 64.
-fn read_legacy_run(words: &[OsString], identity: CommandIdentity) -> Option<LearnedRun> {
-    let directory = std::env::current_dir().unwrap_or_default().into_os_string();
-    let words: Vec<_> =
-        [&directory].into_iter().chain(words).map(|word| word.to_string_lossy()).collect();
-    let kind = words.join("\0");
-    let file = runs::folder()?.join(format!("{:02}", crc32c::crc32c(kind.as_bytes()) % 64));
-    let forecast = Learning::of_file(Some(file), say).forecast(&kind.into(), None)?;
-    let peak_bytes = forecast.memory_peak_bytes.unwrap_or(0);
-    Some(LearnedRun {
-        ran: forecast.duration,
-        peak_bytes,
-        base_bytes: peak_bytes,
-        ..new_run(identity, RunEnding::Complete)
-    })
 }
 
 #[cfg(test)]

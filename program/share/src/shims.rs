@@ -34,11 +34,6 @@ const TOOLS: [&str; 17] = [
     "bun", "bunx", "cargo", "cmake", "ctest", "go", "gradle", "make", "mvn", "ninja", "npm", "npx",
     "pnpm", "pytest", "tox", "uv", "yarn",
 ];
-/// The beginnings of the shims that users wrote by hand, following the guide of earlier versions.
-const EARLIER_HEADS: [&str; 2] = [
-    "#!/bin/sh\nexec tripod share --max-wait 10m -- \"",
-    "#!/bin/sh\nexec tripod-share --max-wait 10m -- \"",
-];
 
 /// Put scripts in a directory that run tools such as make and cargo under `tripod share`.
 #[derive(Debug, Args)]
@@ -338,7 +333,6 @@ fn is_shim(path: &Path) -> bool {
 
 fn begins_a_shim(head: &[u8]) -> bool {
     head.split(|byte| *byte == b'\n').nth(1) == Some(MARK.as_bytes())
-        || EARLIER_HEADS.iter().any(|known| head.starts_with(known.as_bytes()))
 }
 
 /// Whether `path` is a shim without lines of the user, so that it may be replaced or removed.

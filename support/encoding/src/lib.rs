@@ -1,7 +1,9 @@
-//! What the library, the program and the dashboard must encode alike: numbers as [`varint`]s, and
-//! [hidden characters](is_hidden) as escapes. The dashboard runs in the browser, so this crate uses
-//! nothing but `std`.
+//! What the library, the program and the dashboard must encode alike: numbers as [`varint`]s,
+//! [hidden characters](is_hidden) as escapes, and durations as text. The dashboard runs in the
+//! browser, so this crate uses nothing of the system.
 
+#[cfg(feature = "duration")]
+pub mod duration;
 pub mod varint;
 
 /// Whether a character controls the terminal or may be invisible.

@@ -6,6 +6,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use encoding_rs::UTF_8;
+
 /// Why a file cannot be read as text.
 #[derive(Debug, thiserror::Error)]
 pub enum TextFileError {
@@ -46,14 +48,13 @@ pub fn read_from(reader: impl Read, bytes_max: u64) -> Result<String, TextFileEr
 
 /// Decodes text; line ends become line feeds.
 pub fn decode(bytes: Vec<u8>) -> Result<String, TextFileError> {
-    let text = match utf16_units(&bytes) {
-        Some(units) => String::from_utf16(&units).map_err(|_| TextFileError::Binary)?,
-        None if bytes.contains(&0) => return Err(TextFileError::Binary),
-        None => String::from_utf8(bytes).map_err(|error| {
-            let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-            TextFileError::NotUtf8 { line: before.split(|byte| *byte == b'\n').count() }
-        })?,
-    };
+    let (text, _, has_errors) = UTF_8.decode(&bytes);
+    if text.contains('\0') {
+        return Err(TextFileError::Binary);
+    }
+    if let Some((before, _)) = text.split_once(char::REPLACEMENT_CHARACTER).filter(|_| has_errors) {
+        return Err(TextFileError::NotUtf8 { line: before.split('\n').count() });
+    }
     Ok(without_fence(normalize(&text)))
 }
 
@@ -70,24 +71,11 @@ fn without_fence(text: String) -> String {
 /// Like [`decode`], for files whose comments may have any encoding: bytes that are not UTF-8 become
 /// U+FFFD.
 pub fn decode_lossy(bytes: &[u8]) -> String {
-    match utf16_units(bytes) {
-        Some(units) => normalize(&String::from_utf16_lossy(&units)),
-        None => normalize(&String::from_utf8_lossy(bytes)),
-    }
+    normalize(&UTF_8.decode(bytes).0)
 }
 
-/// The code units of a file that begins with a byte-order mark of UTF-16.
-fn utf16_units(bytes: &[u8]) -> Option<Vec<u16>> {
-    match bytes.as_chunks().0.split_first()? {
-        ([0xff, 0xfe], pairs) => Some(pairs.iter().copied().map(u16::from_le_bytes).collect()),
-        ([0xfe, 0xff], pairs) => Some(pairs.iter().copied().map(u16::from_be_bytes).collect()),
-        _ => None,
-    }
-}
-
-/// Removes a byte-order mark, and converts line ends to line feeds.
 fn normalize(text: &str) -> String {
-    text.trim_prefix('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
+    text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
 /// A note to append to a syntax error in `line` (counted from 1) if that line has a typographic

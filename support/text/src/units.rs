@@ -6,9 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tripod_os::capacity;
 
-pub use duration::{DurationError, parse_duration};
-
-mod duration;
+pub use tripod_encoding::duration::{DurationError, parse_duration};
 
 /// Milliseconds since 1970.
 pub fn unix_ms(time: SystemTime) -> u64 {

@@ -35,7 +35,6 @@ const MIRI_TESTS: [(&str, &[&str], &[&str]); 4] = [
             "engine::housekeeping::",
             "engine::local::",
             "pressure::",
-            "protected::crc",
             "protected::store",
             "sealed::secret::",
             "sync::",

@@ -250,6 +250,8 @@ fn mistakes_in_json_are_named() {
     let task = r#"{"name": "a", "command": "true"}"#;
     assert_snapshot!(refusals(&[
         &format!("{task}\n{task}"),
+        &format!("// from the wiki\n{task}"),
+        &format!("[{task},]"),
         r#"{"command": "true"}"#,
         r#"{"name": "a", "command": "true", "retries": 2.5}"#,
         r#"{"name": "a", "command": "true", "env": {"A": null}}"#,
@@ -263,11 +265,7 @@ fn a_task_file_may_be_pasted_from_a_page_or_written_by_another_program() {
     let task = r#"{"name": "a", "command": "echo ran"}"#;
     for file in [
         &format!("```json\n{task}\n```"),
-        &format!("// from the wiki\n{task}"),
-        &format!("[\n# first\n{task},]"),
         r#"{"name": "a", "command": "echo ran", "retries": 2.0}"#,
-        "[task.a]\ncommand = \u{201c}echo ran\u{201d}",
-        "[task.a]\ncommand =\u{a0}'echo ran'",
     ] {
         assert_eq!(printed(&TestDir::new(), file, &["-q"]), "ran\n", "{file}");
     }

@@ -124,7 +124,7 @@ fn a_mistake_is_refused_with_its_remedy() {
     $ tripod map --timeout soon echo
     exit code: 2
     --- stderr
-    error: invalid value 'soon' for '--timeout <TIME>': "soon" does not start with a number; write for example 90s, 2m30s or 1h
+    error: invalid value 'soon' for '--timeout <TIME>': "soon" is not a duration; write for example 90s, 2m30s or 1h
 
     For more information, try '--help'.
     $ tripod map --retries many echo

@@ -5,7 +5,6 @@ use axum::extract::Request;
 use axum::http::{Method, header};
 
 use super::BODY_BYTES_MAX;
-use crate::promql::day_number;
 
 /// Names and values in the given order.
 #[derive(Debug, Default)]
@@ -63,49 +62,7 @@ pub(super) fn time_ms(text: &str) -> Result<i64, ParameterError> {
         let ms = (seconds * 1000.0).round();
         return (ms.abs() < 9e15).then_some(ms as i64).ok_or_else(bad);
     }
-    rfc3339_ms(text).ok_or_else(bad)
-}
-
-/// Parses a time such as `2026-11-24T21:20:26.5Z` into milliseconds since 1970. An offset such as
-/// `+01:00` may replace the `Z`.
-fn rfc3339_ms(text: &str) -> Option<i64> {
-    let (date, rest) = text.split_at_checked(10)?;
-    let day = day_number(digits(date.get(..4)?)?, part(date, 4, "-")?, part(date, 7, "-")?)?;
-    let (time, rest) = rest.split_at_checked(9)?;
-    let hour = part(time, 0, "T")?;
-    let minute = part(time, 3, ":")?;
-    let second = part(time, 6, ":")?;
-    if hour > 23 || minute > 59 || second > 59 {
-        return None;
-    }
-    let zone = rest.trim_start_matches(|c: char| c == '.' || c.is_ascii_digit());
-    let fraction = &rest[..rest.len() - zone.len()];
-    let fraction_ms = match fraction.strip_prefix('.') {
-        Some(digits) => (format!("0.{digits}").parse::<f64>().ok()? * 1000.0) as i64,
-        None if fraction.is_empty() => 0,
-        None => return None,
-    };
-    let offset_minutes = match zone {
-        "Z" => 0,
-        _ => {
-            let sign = match zone.get(..1)? {
-                "+" => 1,
-                "-" => -1,
-                _ => return None,
-            };
-            let hours = digits(zone.get(1..3)?)?;
-            let minutes = part(zone.get(3..)?, 0, ":")?;
-            (zone.len() == 6 && hours < 24 && minutes < 60)
-                .then_some(sign * (hours * 60 + minutes))?
-        }
-    };
-    let seconds = ((day * 24 + hour) * 60 + minute - offset_minutes) * 60 + second;
-    Some(seconds * 1000 + fraction_ms)
-}
-
-/// Parses two digits after a separator.
-fn part(text: &str, at: usize, separator: &str) -> Option<i64> {
-    digits(text.get(at..at + 3)?.strip_prefix(separator)?)
+    text.parse().map(jiff::Timestamp::as_millisecond).map_err(|_| bad())
 }
 
 fn digits(text: &str) -> Option<i64> {

@@ -4,7 +4,6 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use crate::api::block_on::block_on;
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
 use crate::api::wait::{BudgetWait, WaitStage};
@@ -92,7 +91,7 @@ impl AcquireWhenFree {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn wait(self) -> Result<Buffer, AcquireError> {
-        block_on(self)
+        pollster::block_on(self)
     }
 
     /// Acquires the buffer; `None` if there is no room.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use crate::accounting::handle::{self, LEN_MAX, NO_CLASS};
 use crate::accounting::ledger::{NodeId, ROOT};
 use crate::api::acquire_when_free::AcquireWhenFree;
-use crate::api::block_on::block_on;
 use crate::api::buffer::{AcquireError, Buffer, Contents};
 use crate::api::reserve::{Reservation, Reserve, ReserveError};
 use crate::engine::local;
@@ -284,7 +283,7 @@ impl Budget {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn reserve_blocking(&self, bytes: u64) -> Result<Reservation, ReserveError> {
-        block_on(self.reserve(bytes))
+        pollster::block_on(self.reserve(bytes))
     }
 
     /// Reserves `bytes` if [`reserve`](Self::reserve) would not have to wait.

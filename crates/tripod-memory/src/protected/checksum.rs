@@ -8,8 +8,14 @@
 //! being hashed with the data, which takes 3 ns instead of 28. The binding is unique, so equal
 //! bytes at two positions or of two generations never have the same sum.
 
-use super::crc::{POLYNOMIAL, crc};
 use super::{BLOCK_BYTES, Block};
+
+/// The polynomial of [`crc`]; the lowest bit is the highest power.
+const POLYNOMIAL: u64 = 0x9a6c_9329_ac4b_c9b5;
+
+fn crc(bytes: &[u8]) -> u64 {
+    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, bytes)
+}
 
 /// The unit of repair by parity: if more blocks are damaged than there is parity, they can be
 /// repaired as long as no sector is damaged in too many of them.

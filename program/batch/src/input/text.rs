@@ -7,11 +7,11 @@
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
 use std::mem;
 
+use encoding_rs::{Encoding, UTF_8};
+use encoding_rs_io::DecodeReaderBytes;
+
 use super::lines::is_file;
 use super::splitter::RECORD_BYTES_MAX;
-use super::utf16::{self, Utf16Reader};
-
-const UTF8_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub(super) struct InputText {
     reader: Box<dyn BufRead + Send>,
@@ -83,17 +83,14 @@ impl InputText {
     fn remove_mark(&mut self) -> io::Result<()> {
         while matches!(self.buffer[..], [0xfe | 0xff | 0xef] | [0xef, 0xbb]) && self.read_more()? {}
         let first_line = self.buffer.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let order = utf16::byte_order(first_line);
-        if order.is_none() && !first_line.starts_with(UTF8_MARK) || is_file(first_line) {
-            return Ok(());
-        }
-        if let Some(order) = order {
-            let rest = mem::replace(&mut self.reader, Box::new(io::empty()));
-            let bytes = Cursor::new(self.buffer.split_off(2)).chain(rest);
-            self.reader = Box::new(BufReader::new(Utf16Reader::new(bytes, order)));
-            self.buffer.clear();
-        } else {
-            self.buffer.drain(..UTF8_MARK.len());
+        match Encoding::for_bom(first_line).filter(|_| !is_file(first_line)) {
+            Some((encoding, len)) if encoding == UTF_8 => drop(self.buffer.drain(..len)),
+            Some(_) => {
+                let rest = mem::replace(&mut self.reader, Box::new(io::empty()));
+                let bytes = Cursor::new(mem::take(&mut self.buffer)).chain(rest);
+                self.reader = Box::new(BufReader::new(DecodeReaderBytes::new(bytes)));
+            }
+            None => {}
         }
         Ok(())
     }

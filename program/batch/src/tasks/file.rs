@@ -42,7 +42,6 @@ mod object;
 mod order;
 mod preamble;
 mod reference;
-mod repair;
 mod source;
 mod syntax;
 mod task;

@@ -11,12 +11,16 @@ use crate::problems::{invalid, malformed};
 const CONTEXT_BYTES: usize = 40;
 
 pub(crate) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Problem> {
-    let reparse = |text: &[u8]| serde_json::from_slice::<T>(text).err();
+    let reparse = |text: &[u8]| {
+        serde_path_to_error::deserialize::<_, T>(&mut Deserializer::from_slice(text)).err()
+    };
     serde_json::from_slice(text).map_err(|error| explain(&error, text, reparse))
 }
 
-/// Parses a text as the type of the body, and returns the error.
-type Reparse = fn(&[u8]) -> Option<Error>;
+/// Parses a text as the type of the body, and returns the error with the path of its value. That is
+/// slower, so only a body with an error is parsed in this way.
+type Reparse = fn(&[u8]) -> Option<PathError>;
+type PathError = serde_path_to_error::Error<Error>;
 
 fn explain(error: &Error, text: &[u8], reparse: Reparse) -> Problem {
     let (line, end) = position(error, text);
@@ -25,7 +29,10 @@ fn explain(error: &Error, text: &[u8], reparse: Reparse) -> Problem {
     }
     let near = String::from_utf8_lossy(&text[line.max(end.saturating_sub(CONTEXT_BYTES))..end]);
     let what = format!("{}, behind `{}`", to_json_terms(&error.to_string()), near.trim());
-    if error.is_data() { invalid(path_at_end(&text[..end]) + &what) } else { malformed(what) }
+    match reparse(text).filter(|_| error.is_data()) {
+        Some(found) => invalid(path_of(&found) + &what),
+        None => malformed(what),
+    }
 }
 
 /// The offset at which the line with the error begins, and the offset at which the error ends.
@@ -53,9 +60,10 @@ fn explain_enum(error: &Error, text: &[u8], end: usize, reparse: Reparse) -> Opt
     };
     let as_text = serde_json::to_vec(&shown).ok()?;
     let text = [before, &as_text, &rest[given.len()..]].concat();
-    let error = reparse(&text).filter(Error::is_data)?.to_string();
+    let found = reparse(&text).filter(|found| found.inner().is_data())?;
+    let error = found.inner().to_string();
     let what = error.rsplit_once(" at line ").map_or(&*error, |(what, _)| what);
-    Some(path_at_end(before) + &to_json_terms(what))
+    Some(path_of(&found) + &to_json_terms(what))
 }
 
 /// Translates the error messages of serde from Rust's terms to those of JSON.
@@ -78,56 +86,10 @@ fn to_json_terms(what: &str) -> String {
     }
 }
 
-/// One step in the path to a value.
-enum PathStep<'a> {
-    /// A field of an object, with its name. The name is `None` before the colon, since an error
-    /// there belongs to the object itself.
-    Field(Option<&'a [u8]>),
-    Item(usize),
-}
-
-/// The path of the value at which `text`, an incomplete JSON text, ends: `` `tasks[1].priority`:
-/// ``. Empty for the outermost value.
-fn path_at_end(text: &[u8]) -> String {
-    let mut steps = Vec::new();
-    let mut last = &[][..];
-    let mut rest = text;
-    while let Some((byte, behind)) = rest.split_first() {
-        rest = behind;
-        match (byte, steps.last_mut()) {
-            (b'"', _) => (last, rest) = split_string(behind),
-            (b'{', _) => steps.push(PathStep::Field(None)),
-            (b'[', _) => steps.push(PathStep::Item(0)),
-            (b'}' | b']', _) => drop(steps.pop()),
-            (b':', Some(PathStep::Field(name))) => *name = Some(last),
-            (b',', Some(PathStep::Field(name))) => *name = None,
-            (b',', Some(PathStep::Item(number))) => *number += 1,
-            _ => {}
-        }
-    }
-    let mut path = String::new();
-    for step in steps {
-        match step {
-            PathStep::Field(None) => {}
-            PathStep::Field(Some(name)) => {
-                let dot = if path.is_empty() { "" } else { "." };
-                path += &format!("{dot}{}", String::from_utf8_lossy(name));
-            }
-            PathStep::Item(number) => path += &format!("[{number}]"),
-        }
-    }
-    if path.is_empty() { path } else { format!("`{path}`: ") }
-}
-
-/// Splits `text`, which begins inside a string, at the end of that string.
-fn split_string(text: &[u8]) -> (&[u8], &[u8]) {
-    let mut is_escaped = false;
-    let end = text.iter().position(|byte| {
-        let is_end = *byte == b'"' && !is_escaped;
-        is_escaped = *byte == b'\\' && !is_escaped;
-        is_end
-    });
-    end.map_or((text, &[]), |end| (&text[..end], &text[end + 1..]))
+/// The beginning of a message, such as `` `tasks[1].priority`: ``. Empty for the outermost value.
+fn path_of(error: &PathError) -> String {
+    let path = error.path();
+    if path.iter().len() == 0 { String::new() } else { format!("`{path}`: ") }
 }
 
 #[cfg(test)]

@@ -66,11 +66,6 @@ fn signing_out_reaches_all_tabs_and_a_refusal_only_its_own() {
     scene.sign_in();
     scene.open("/?later");
     scene.browser.click("button", "Sign out");
-
-    // This is how `bb1ed0f` remembers a token.
-    scene.browser.evaluate(&format!("localStorage.setItem('tripod-token', '{token}')"));
-    scene.open("/?again");
-    scene.browser.click("button", "Sign out");
     scene.browser.until(&is_forgotten);
 }
 

@@ -111,7 +111,7 @@ fn a_shim_passes_over_a_program_that_leads_back_to_it() {
 }
 
 #[test]
-fn an_earlier_shim_that_calls_itself_fails_and_can_be_replaced() {
+fn a_script_that_shares_itself_fails() {
     assert_shell_session!(with_tools, @r#"
     $ mkdir -p "$shims"
     $ ln -s $TRIPOD-share new/tripod-share
@@ -120,11 +120,6 @@ fn an_earlier_shim_that_calls_itself_fails_and_can_be_replaced() {
     exit code 126
     $ grep -o 'calls itself' said
     calls itself
-
-    # `install` replaces it with one that works.
-    $ share install tool 2> /dev/null
-    $ tool
-    new shared
     "#);
 }
 

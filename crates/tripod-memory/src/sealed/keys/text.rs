@@ -4,9 +4,7 @@
 //! of it. White space is ignored, since mail programs wrap long lines.
 
 use aws_lc_rs::digest::{Context, SHA3_256};
-
-/// The alphabet of RFC 4648, but in lower case and without padding.
-const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
+use data_encoding::BASE32_NOPAD_NOCASE;
 
 const CHECKSUM_BYTES: usize = 4;
 
@@ -36,51 +34,23 @@ pub enum TextError {
 
 /// Encodes `bytes` as a key with this prefix.
 pub(super) fn encode(prefix: &str, bytes: &[u8]) -> String {
-    let checked: Vec<u8> = bytes.iter().copied().chain(checksum(prefix, bytes)).collect();
-    let mut text = String::with_capacity(prefix.len() + (checked.len() * 8).div_ceil(5));
-    text.push_str(prefix);
-    let mut bits = 0u32;
-    let mut count = 0;
-    for byte in checked {
-        (bits, count) = (bits << 8 | u32::from(byte), count + 8);
-        while count >= 5 {
-            count -= 5;
-            text.push(letter(bits >> count));
-        }
-    }
-    if count > 0 {
-        text.push(letter(bits << (5 - count)));
-    }
-    text
+    let checked = [bytes, &checksum(prefix, bytes)].concat();
+    prefix.to_owned() + &BASE32_NOPAD_NOCASE.encode(&checked).to_ascii_lowercase()
 }
 
-fn letter(bits: u32) -> char {
-    char::from(ALPHABET[bits as usize & 31])
-}
-
-/// Decodes the result of [`encode`]. Each key has only one valid text, except for white space.
+/// Decodes the result of [`encode`]. Each key has only one valid text, except for white space and
+/// letter case.
 pub(super) fn decode<const N: usize>(
     prefix: &'static str,
     text: &str,
 ) -> Result<[u8; N], TextError> {
     let text: String = text.split_whitespace().collect();
     let digits = text.strip_prefix(prefix).ok_or(TextError::OtherKind { expected: prefix })?;
-    let mut decoded = Vec::with_capacity(N + CHECKSUM_BYTES);
-    let mut bits = 0u32;
-    let mut count = 0;
-    for digit in digits.bytes() {
-        let value = ALPHABET.iter().position(|&letter| letter == digit);
-        (bits, count) = (bits << 5 | value.ok_or(TextError::Mistyped)? as u32, count + 5);
-        if count >= 8 {
-            count -= 8;
-            decoded.push((bits >> count) as u8);
-        }
-    }
+    let decoded = BASE32_NOPAD_NOCASE.decode(digits.as_bytes()).map_err(|_| TextError::Mistyped)?;
     let Some((bytes, sum)) = decoded.split_first_chunk::<N>() else {
         return Err(TextError::Mistyped);
     };
-    let is_whole = sum == checksum(prefix, bytes) && count < 5 && bits & ((1 << count) - 1) == 0;
-    if is_whole { Ok(*bytes) } else { Err(TextError::Mistyped) }
+    if sum == checksum(prefix, bytes) { Ok(*bytes) } else { Err(TextError::Mistyped) }
 }
 
 /// Computes the checksum of a key. It covers the prefix too.

@@ -12,7 +12,6 @@ use tripod_text::text_file::{Lines, lookalike};
 use super::error::Problem;
 use super::object::Object;
 use super::preamble::KEYS;
-use super::repair::repaired;
 
 /// The contents of a file, in its order.
 #[derive(Debug, Default)]
@@ -46,12 +45,11 @@ pub(super) fn read(text: &str) -> Result<TaskFileContents, Problem> {
     // No TOML file begins with a brace, or with `[{` or `[]`.
     let is_list =
         start.strip_prefix('[').is_some_and(|rest| skip_comments(rest).starts_with(['{', ']']));
-    let is_json = is_list || start.starts_with('{');
-    let parse = |text: &str| {
-        let lines = Lines::of(text);
-        if is_json { read_json(text, &lines, is_list) } else { read_toml(text, &lines) }
-    };
-    parse(text).or_else(|problem| repaired(text, is_json).map_or(Err(problem), |text| parse(&text)))
+    let lines = Lines::of(text);
+    match is_list || start.starts_with('{') {
+        true => read_json(text, &lines, is_list),
+        false => read_toml(text, &lines),
+    }
 }
 
 /// The text from its first line that is not a comment.
@@ -71,7 +69,11 @@ fn is_comment(text: &str) -> bool {
 fn read_json(text: &str, lines: &Lines, is_list: bool) -> Result<TaskFileContents, Problem> {
     let bad = |error: &serde_json::Error| {
         let line = error.line().max(1);
-        Problem { line, text: format!("this is not valid JSON: {error}{}", lookalike(text, line)) }
+        let hint = match text.lines().nth(line - 1).map(str::trim_start).is_some_and(is_comment) {
+            true => "; JSON has no comments".to_owned(),
+            false => lookalike(text, line),
+        };
+        Problem { line, text: format!("this is not valid JSON: {error}{hint}") }
     };
     let objects: Vec<&RawValue> = if is_list {
         serde_json::from_str(text).map_err(|error| bad(&error))?
