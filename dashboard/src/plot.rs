@@ -30,6 +30,8 @@ pub(crate) struct Line {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Meaning {
     Neutral,
+    /// The line has the same color in all plots of its page.
+    Numbered(usize),
     Good,
     Bad,
 }
@@ -181,11 +183,14 @@ fn colors(lines: &[Line]) -> impl Iterator<Item = &'static str> {
     ];
     let mut good = Some("good");
     let mut bad = Some("bad");
-    let mut neutral = NEUTRAL.iter().cycle();
+    let is_free =
+        |(place, _): &(usize, _)| lines.iter().all(|it| it.meaning != Meaning::Numbered(*place));
+    let mut neutral = NEUTRAL.iter().enumerate().filter(is_free).map(|(_, it)| it).cycle();
     lines.iter().filter_map(move |line| {
         let own = match line.meaning {
             Meaning::Good => good.take(),
             Meaning::Bad => bad.take(),
+            Meaning::Numbered(place) => NEUTRAL.get(place).copied(),
             Meaning::Neutral => None,
         };
         own.or_else(|| neutral.next().copied())

@@ -7,16 +7,20 @@ from harness import DEADLINE, TRIPOD, ServerCase, until
 
 
 class Output(ServerCase):
+    def setUp(self):
+        super().setUp()
+        self.environment.pop("PYTHONUNBUFFERED", None)
+
     def log(self, handle, *options):
         words = [TRIPOD, "log", *options, str(handle.id)]
         return subprocess.run(words, env=self.environment, capture_output=True, timeout=DEADLINE, check=True).stdout
 
     def assert_each_task_has_its_own(self, worker):
-        code = "(print(%d, end=''), os.write(2, b'!\\xff'), os.system('echo child'), 0)[3]"
+        code = "(print(%d, end=''), os.write(2, b'!\\xff'), os.system('echo child'), ctypes.CDLL(None).printf(b'C'), 0)[4]"
         handles = self.app.tasks["run"].add_all([code % number for number in range(12)])
         for number, handle in enumerate(handles):
             handle.result(DEADLINE)
-            self.assertEqual(sorted(self.log(handle)), sorted(b"%d!\xffchild\n" % number))
+            self.assertEqual(sorted(self.log(handle)), sorted(b"%d!\xffchild\nC" % number))
         worker.terminate()
         out, err = worker.communicate(timeout=DEADLINE)
         self.assertEqual((out.count(b"child"), out.count(b"!"), err.count(b"!\xff")), (12, 0, 12))
@@ -49,6 +53,19 @@ class Output(ServerCase):
         self.assertEqual(self.log(handle), expected)
         subprocess.run([TRIPOD, "prune", str(handle.id)], env=self.environment, capture_output=True, check=True)
         until(lambda: not list((self.folder / "data/output/workers").iterdir()))
+
+    def test_the_report_of_a_crash_is_not_the_output_of_the_next_task(self):
+        handles = self.app.tasks["run"].options(attempts=1).add_all(["os._exit(3)", "print('own')"] * 3)
+        self.work("--jobs", "1")
+        for handle in handles[1::2]:
+            handle.result(DEADLINE)
+            self.assertEqual(self.log(handle), b"own\n")
+
+    def test_output_is_stored_while_nobody_reads_that_of_the_worker(self):
+        self.work("--jobs", "1")
+        handle = self.add("print('x' * 1_000_000)")
+        handle.result(DEADLINE)
+        self.assertEqual(len(self.log(handle)), 1_000_001)
 
     def test_a_task_that_is_stopped_keeps_its_last_words(self):
         script = """trap 'echo stopped; exit' TERM; echo '{"ready": {"queues": ["default"], "kinds": ["run"]}}' >&0

@@ -11,7 +11,7 @@ import socket
 import sys
 from collections.abc import Sequence
 
-from . import _code
+from . import _code, _streams
 from ._app import App
 from ._attempt import Attempt, Report
 from ._crashes import log_crash
@@ -44,8 +44,10 @@ _NO_RESULT_LINE = _line(_NO_RESULT)
 
 
 def work_supervised(apps: Sequence[App], wanted: Object) -> None:
+    _streams.buffer_lines_of_c()
     # Before any fork, since the files may change while the template lives.
-    ready = wanted | {"last_words": True, "crashes": True, "code": _code.stamps(), "functions": functions_of(apps)}
+    abilities = {"last_words": True, "crashes": True, "answers_crashes": True}
+    ready = wanted | abilities | {"code": _code.stamps(), "functions": functions_of(apps)}
     if not os.environ.pop("TRIPOD_WORK_FORK", None) or serve_as_template(apps, wanted):
         _SupervisedWorker(apps).run(ready)
 
@@ -106,10 +108,7 @@ class _SupervisedWorker:
                 if timeout_ms:
                     faulthandler.cancel_dump_traceback_later()
             self._is_busy = False
-            try:
-                sys.stdout.flush()
-            except (OSError, ValueError, AttributeError):
-                pass
+            _streams.flush()
             if not state.restore(report[0] == "fail"):
                 with contextlib.suppress(ConnectionError):
                     self._socket.sendall(_line(("retire", {})))
@@ -126,6 +125,8 @@ class _SupervisedWorker:
                 if "crash" not in message:
                     return message
                 log_crash(message["crash"])
+                _streams.flush()
+                self._socket.sendall(_line(("noted", {})))
         except ConnectionError:
             pass
         raise Cancelled

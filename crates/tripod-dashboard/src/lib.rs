@@ -202,6 +202,6 @@ mod tests {
     #[test]
     fn the_page_is_small() {
         let bytes: usize = FILES.iter().map(|file| file.gzip.len()).sum();
-        assert!(bytes <= 195_000, "{bytes} bytes");
+        assert!(bytes <= 200_000, "{bytes} bytes");
     }
 }

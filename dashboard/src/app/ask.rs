@@ -335,6 +335,8 @@ impl RequestSender<'_> {
             // These pages show the limits of queues, and the metrics do not reveal a change of a
             // limit.
             Place::Queues | Place::Queue(_) => self.every(5_000.0, &mut data.queues, "v1/queues"),
+            // Nor do they reveal that a leased command has got its memory.
+            _ if has_commands => self.every(2_000.0, &mut data.queues, "v1/queues"),
             _ => self.ask(&mut data.queues, "v1/queues"),
         }
         self.every(5_000.0, &mut data.workers, "v1/workers");

@@ -1,5 +1,7 @@
 //! Rate, failures, duration and memory of each kind of task.
 
+use std::cell::RefCell;
+
 use tripod_api::{EndedLeases, Filter, KindHistory, KindWork};
 
 use super::parts::{link, loading, name_search, number, problem, ranges, timeline, wide};
@@ -127,6 +129,7 @@ fn plots(app: &App, history: &KindHistory, kinds: &[&KindWork]) -> Element {
     }
     let timeline = timeline(app, ((end_ms - span_ms).cast_signed(), end_ms.cast_signed()));
     // `value` gets the leases of a period, and its minutes.
+    let drawn = RefCell::new(Vec::new());
     let one = |title: &str, unit, value: fn(&EndedLeases, f64) -> f64| {
         let lines = kinds.iter().map(|kind| {
             let mut from_ms = history.since.as_ms();
@@ -140,7 +143,14 @@ fn plots(app: &App, history: &KindHistory, kinds: &[&KindWork]) -> Element {
                 points: points.collect(),
             }
         });
-        let lines = plot::largest(lines, CURVES_MAX);
+        let (mut lines, mut drawn) = (plot::largest(lines, CURVES_MAX), drawn.borrow_mut());
+        for line in &mut lines {
+            let place = drawn.iter().position(|name| *name == line.name).unwrap_or(drawn.len());
+            if place == drawn.len() {
+                drawn.push(line.name.clone());
+            }
+            line.meaning = Meaning::Numbered(place);
+        }
         element("section").with(text("h2", title)).with(plot(&lines, timeline, unit))
     };
     let has_memory = kinds.iter().any(|kind| kind.total.memory_peak_bytes.is_some());

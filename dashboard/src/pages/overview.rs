@@ -78,11 +78,12 @@ fn attention(app: &App) -> Option<Element> {
         element("li")
             .with(text("b", format!("{} × ", count(error.tasks.into()))))
             .with(errors::error_link(&dead, &error.error))
-            .text(format!(", last {} ", distance(error.latest_at.as_ms(), app.server_ms())))
+            .text(", last in ")
             .with(
                 text("a", format!("task {}", error.latest))
                     .set("href", Place::Task(error.latest).address()),
             )
+            .text(format!(", {}", distance(error.latest_at.as_ms(), app.server_ms())))
     });
     let errors: Vec<Element> = errors.collect();
     let section = block("section", "attention").with(text("h2", "Needs attention"));
@@ -154,18 +155,15 @@ fn figures(app: &App) -> Element {
     let last = |total| {
         let all = rates(app.live.past(), total);
         let recent = &all[all.len().saturating_sub(RATE_POINTS)..];
-        recent.iter().map(|(_, rate)| rate).sum::<f64>() / recent.len().max(1) as f64
+        let mean = recent.iter().map(|(_, rate)| rate).sum::<f64>() / recent.len().max(1) as f64;
+        (100.0 * mean).round() / 100.0
     };
     let sum = |count: fn(&Queue) -> u32| {
         let queues = app.data.queues.value().map(|queues| &queues.queues[..]);
         queues.map(|queues| queues.iter().map(|queue| f64::from(count(queue))).sum::<f64>())
     };
-    let taken = sum(|queue| queue.counts.running + queue.counts.stopping);
-    // A command that the server has leased still waits until there is memory and a processor for
-    // it. It counts as waiting, not as running.
-    let running = taken.map(|taken| (taken - app.live.waiting()).max(0.0));
+    let running = sum(|queue| queue.counts.running + queue.counts.stopping);
     let waiting = sum(|queue| queue.counts.queued + queue.counts.blocked);
-    let waiting = waiting.map(|waiting| waiting + app.live.waiting());
     let paused = app.data.workload.value().map_or(0, |workload| workload.paused);
     let running = (running.unwrap_or_else(|| app.live.running()) - paused as f64).max(0.0);
     let left = app.data.workload.value().and_then(|workload| workload.left.as_ref());
@@ -182,6 +180,7 @@ fn figures(app: &App) -> Element {
         .with(figure("Finished a second", number(last(|moment| moment.finished))))
         .with(figure("Failed attempts a second", number(last(|moment| moment.failed))))
         .all(left)
+        .set("title", "The rates are means of the last ten samples.")
 }
 
 /// Draws the budget as a bar with three parts: used memory, memory that is only reserved, and free

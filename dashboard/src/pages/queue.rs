@@ -148,13 +148,16 @@ fn held(app: &App, page: &TaskList) -> Option<Element> {
 
 fn rules(queue: &Queue) -> Element {
     let rules = &queue.settings;
-    let kept = |kept: Retention| {
-        format!("up to {}, for {}", count(kept.tasks_max.into()), duration(kept.age_ms))
+    let up_to = |tasks: u32| match tasks {
+        u32::MAX => "any number".to_owned(),
+        _ => format!("up to {}", count(tasks.into())),
     };
+    let kept =
+        |kept: Retention| format!("{}, for {}", up_to(kept.tasks_max), duration(kept.age_ms));
     let mut facts = block("dl", "facts");
     for (name, value) in [
         ("Starts", limits(rules)),
-        ("Unfinished tasks", format!("up to {}", count(rules.tasks_max.into()))),
+        ("Unfinished tasks", up_to(rules.tasks_max)),
         ("Finished tasks", kept(rules.history)),
         ("Dead tasks", kept(rules.dead)),
     ] {

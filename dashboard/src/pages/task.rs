@@ -127,7 +127,9 @@ fn facts(app: &App, task: &Task) -> Element {
     add("Queue", queue_link(&task.queue));
     add("Kind", plain(task.kind.clone()));
     add("Priority", plain(task.priority.as_str().to_owned()));
-    add("Attempts", plain(format!("{} of {}", task.attempts, task.attempts_max)));
+    let waits_in_line = shown_state(task) != task.state;
+    let attempts = task.attempts.saturating_sub(waits_in_line.into());
+    add("Attempts", plain(format!("{attempts} of {}", task.attempts_max)));
     add("Added", time(app, task.added_at));
     if task.run_at > task.added_at {
         add("Earliest start", time(app, task.run_at));
@@ -137,7 +139,8 @@ fn facts(app: &App, task: &Task) -> Element {
         add("Expires", time(app, expires_at));
     }
     let starts = history.map(|history| &history.starts[..]).unwrap_or_default();
-    let lease = task.lease.as_ref().map(|lease| (&lease.worker, lease.started_at));
+    let lease = task.lease.as_ref().filter(|_| !waits_in_line);
+    let lease = lease.map(|lease| (&lease.worker, lease.started_at));
     if let Some((worker, at)) =
         lease.or_else(|| starts.last().map(|it| (&it.worker, it.started_at)))
     {
@@ -198,9 +201,9 @@ fn shown_output(flow: Flow, output: &OutputText) -> Element {
         "" if flow == Flow::Ended => "(none)",
         text => text,
     };
-    let cut = output
-        .is_cut()
-        .then(|| block("p", "quiet").text("Only the end is shown; `tripod log` has all of it."));
+    let cut = output.is_cut().then(|| {
+        block("p", "quiet").text("Only the end is shown; `tripod log` has all that is stored.")
+    });
     element("section")
         .key("output")
         .with(text("h2", name))

@@ -24,7 +24,10 @@ fn end(app: &App, workload: &Workload) -> Element {
         return block("p", "quiet").text("The end is not known while commands are paused.");
     }
     let Some(Estimate { earliest_ms, latest_ms }) = workload.left else {
-        return block("p", "quiet").text("The end is not known yet: that takes the whole list, and a finished command of each kind.");
+        let list = if app.has_tasks() { "" } else { "the whole list, and " };
+        let says =
+            format!("The end is not known yet: that takes {list}a finished command of each kind.");
+        return block("p", "quiet").text(says);
     };
     let at = |ms| app.zone.time_of_day(app.server_ms().saturating_add(ms));
     let range = format!("All done in {} to {}", roughly(earliest_ms), roughly(latest_ms));

@@ -19,7 +19,7 @@ use tripod::queue::{
     AfterFailure, Claim, DurableQueue, Filter, Lease, LeaseInfo, LeaseRequest, QueueError,
     QueueSettings, Remark, TaskId, TaskInfo, TaskState,
 };
-use tripod_api::{ANY_MEMBER, Task, WAITS_IN_LINE, command_queue_of, is_command_queue};
+use tripod_api::{ANY_MEMBER, Queue, Task, WAITS_IN_LINE, command_queue_of, is_command_queue};
 use tripod_os::process::{SIGNAL_PATIENCE, is_stop_request};
 use tripod_text::units::whole_ms;
 
@@ -328,6 +328,20 @@ pub(crate) async fn add_progress(server: &Server, tasks: &mut [Task], shows_memo
         };
         lease.progress = tripod_api::to_raw(&progress).ok();
     }
+}
+
+/// Counts the commands as queued that this server has leased, but not started.
+pub(crate) async fn count_waiting_commands(server: &Server, queue: &mut Queue) {
+    if !is_command_queue(&queue.name) || queue.counts.running == 0 {
+        return;
+    }
+    let own = name(server);
+    let leased = leases_in(&server.queue, &queue.name, |lease| *lease.worker == own);
+    let started = server.commands.used_bytes().await;
+    let waiting = leased.iter().flatten().filter(|it| !started.contains_key(&it.task.get()));
+    let waiting = queue.counts.running.min(waiting.count() as u32);
+    queue.counts.running -= waiting;
+    queue.counts.queued += waiting;
 }
 
 /// Renews the lease of a command until the command has ended. If other members can run it and no

@@ -165,7 +165,7 @@ impl Channel {
             // A read error means that the process has not read all its input: Linux resets a socket
             // that is closed with unread data.
             let has_read_all = !matches!(read, Ok(Err(_)));
-            let _ = tokio::time::timeout(LAST_LINES_WITHIN, drain(&pipes, &tell)).await;
+            drain(&pipes, &tell);
             tell(ProcessEvent::Ended { result: Box::new(result), has_read_all });
         });
         Ok(Self { socket, lines, unwritten, pipes: inodes })
@@ -196,9 +196,9 @@ fn inode(pipe: &PipeWriter) -> io::Result<u64> {
     Ok(File::from(OwnedFd::from(pipe.try_clone()?)).metadata()?.ino())
 }
 
-async fn drain(pipes: &[Arc<Pipe>], tell: impl Fn(ProcessEvent)) {
+fn drain(pipes: &[Arc<Pipe>], tell: impl Fn(ProcessEvent)) {
     for pipe in pipes {
-        pipe.drain(|bytes| tell(ProcessEvent::Printed(bytes))).await;
+        pipe.drain(|bytes| tell(ProcessEvent::Printed(bytes)));
     }
 }
 
@@ -212,7 +212,7 @@ async fn read_lines(
     loop {
         let mut line = Vec::new();
         (&mut reader).take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line).await?;
-        drain(pipes, &tell).await;
+        drain(pipes, &tell);
         let is_whole = line.ends_with(b"\n") || line.len() > LINE_BYTES_MAX;
         if has_last_words && is_whole && !line.starts_with(b"{") {
             tell(ProcessEvent::LastWords(String::from_utf8_lossy(&line).into_owned()));

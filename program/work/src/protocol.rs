@@ -12,7 +12,8 @@ use crate::code::Code;
 /// The variable that tells a program the version of the protocol.
 const VERSION: (&str, &str) = ("TRIPOD_WORK", "1");
 /// The variable that lists optional fields of `ready`.
-const FIELDS: (&str, &str) = ("TRIPOD_WORK_FIELDS", "code,last_words,functions,crashes");
+const FIELDS: (&str, &str) =
+    ("TRIPOD_WORK_FIELDS", "code,last_words,functions,crashes,answers_crashes");
 pub(crate) const VARIABLES: [(&str, &str); 2] = [VERSION, FIELDS];
 /// The variable that asks a program to be the template of the other processes.
 pub(crate) const FORK_VARIABLE: (&str, &str) = ("TRIPOD_WORK_FORK", "1");
@@ -37,6 +38,8 @@ pub(crate) enum ProcessMessage {
     Release(WaitRequest),
     /// The process wants no task after this one.
     Retire {},
+    /// The process has dealt with a [`Crash`].
+    Noted {},
 }
 
 #[derive(Debug, Deserialize)]
@@ -55,13 +58,16 @@ pub(crate) struct Ready {
     /// Whether the process wants to be told of each [`Crash`], as for an error tracker.
     #[serde(default)]
     pub(crate) crashes: bool,
+    /// Whether it answers each, so that what it prints for a crash does not go to its next task.
+    #[serde(default)]
+    pub(crate) answers_crashes: bool,
     /// Whether the process is a template, which forks the others.
     #[serde(default)]
     pub(crate) forks: bool,
 }
 
 /// An attempt that has failed without a report from its process. Another process gets this as a
-/// line, and does not answer.
+/// line.
 #[derive(Debug, Serialize)]
 pub(crate) struct Crash {
     pub(crate) task: u64,

@@ -4,16 +4,22 @@ use std::fs::File;
 use std::io::{self, PipeWriter, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::thread;
+use std::time::Duration;
 
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
-use tokio::sync::{mpsc, oneshot};
-use tripod_os::files::{read_unread, unread_bytes};
+use tokio::sync::watch;
+use tripod_os::files::read_unread;
 
-/// When this many reads wait for the worker's output, the processes wait too.
-const UNWRITTEN_MAX: usize = 64;
+/// While this much waits for the worker's output, no task is leased, and a process that fills its
+/// pipe waits.
+const UNWRITTEN_BYTES_MAX: usize = 8 << 20;
+
+/// After a smaller read, the pipe gets `GATHER_FOR` to fill, since each line would wake the worker.
+const SMALL_READ_BYTES: usize = 16 << 10;
+const GATHER_FOR: Duration = Duration::from_millis(1);
 
 /// The standard output and standard error of the worker. A thread writes to them, so that a slow
 /// reader holds up no lease.
@@ -22,13 +28,14 @@ pub(crate) struct OwnOutput {
     /// Only one if both streams go to the same place. A process then has one pipe for both, which
     /// keeps their order.
     files: Vec<Arc<File>>,
-    unwritten: mpsc::Sender<Order>,
+    backlog: Backlog,
 }
 
-#[derive(Debug)]
-enum Order {
-    Write(Arc<File>, Vec<u8>),
-    Confirm(oneshot::Sender<()>),
+/// What waits to be written.
+#[derive(Debug, Clone)]
+struct Backlog {
+    pieces: mpsc::Sender<(Arc<File>, Vec<u8>)>,
+    bytes: watch::Sender<usize>,
 }
 
 /// A pipe from a process.
@@ -36,7 +43,7 @@ enum Order {
 pub(crate) struct Pipe {
     reader: pipe::Receiver,
     destination: Arc<File>,
-    unwritten: mpsc::Sender<Order>,
+    backlog: Backlog,
 }
 
 impl OwnOutput {
@@ -45,17 +52,21 @@ impl OwnOutput {
         let err = File::from(io::stderr().as_fd().try_clone_to_owned()?);
         let identity = |file: &File| file.metadata().map(|it| (it.dev(), it.ino()));
         let files = if identity(&out)? == identity(&err)? { vec![out] } else { vec![out, err] };
-        let (unwritten, mut orders) = mpsc::channel(UNWRITTEN_MAX);
+        let (pieces, unwritten) = mpsc::channel();
+        let backlog = Backlog { pieces, bytes: watch::Sender::new(0) };
+        let bytes = backlog.bytes.clone();
         thread::Builder::new().name("output".to_owned()).spawn(move || {
-            while let Some(order) = orders.blocking_recv() {
-                match order {
-                    // A task does not fail because nobody reads the worker's output.
-                    Order::Write(file, bytes) => _ = (&*file).write_all(&bytes),
-                    Order::Confirm(done) => _ = done.send(()),
-                }
+            for (file, piece) in unwritten {
+                // A task does not fail because the reader of the worker's output has gone.
+                let _ = (&*file).write_all(&piece);
+                bytes.send_modify(|bytes| *bytes -= piece.len());
             }
         })?;
-        Ok(Self { files: files.into_iter().map(Arc::new).collect(), unwritten })
+        Ok(Self { files: files.into_iter().map(Arc::new).collect(), backlog })
+    }
+
+    pub(crate) fn is_behind(&self) -> bool {
+        *self.backlog.bytes.borrow() >= UNWRITTEN_BYTES_MAX
     }
 
     /// The pipes for a new process, and its standard output and standard error.
@@ -63,8 +74,8 @@ impl OwnOutput {
         let pipe = |destination: &Arc<File>| {
             let (reader, writer) = io::pipe()?;
             let reader = pipe::Receiver::from_owned_fd(reader.into())?;
-            let (destination, unwritten) = (Arc::clone(destination), self.unwritten.clone());
-            io::Result::Ok((Arc::new(Pipe { reader, destination, unwritten }), writer))
+            let (destination, backlog) = (Arc::clone(destination), self.backlog.clone());
+            io::Result::Ok((Arc::new(Pipe { reader, destination, backlog }), writer))
         };
         let (first, out) = pipe(&self.files[0])?;
         Ok(match self.files.get(1).map(pipe).transpose()? {
@@ -75,25 +86,28 @@ impl OwnOutput {
 
     /// Waits until all that was read so far is written.
     pub(crate) async fn flush(&self) {
-        let (done, is_done) = oneshot::channel();
-        let _ = self.unwritten.send(Order::Confirm(done)).await;
-        let _ = is_done.await;
+        self.backlog.until_below(1).await;
+    }
+}
+
+impl Backlog {
+    async fn until_below(&self, bytes: usize) {
+        let _ = self.bytes.subscribe().wait_for(|now| *now < bytes).await;
     }
 }
 
 impl Pipe {
-    /// Passes on what is in the pipe now, to `tell` and to the worker's output.
-    pub(crate) async fn drain(&self, tell: impl Fn(Vec<u8>)) {
-        // Ask the kernel, since tokio may not have heard of the last write yet.
-        if unread_bytes(&self.reader) == 0 {
-            return;
-        }
-        let Ok(place) = self.unwritten.reserve().await else { return };
-        // Nothing is awaited from here on, so two callers keep the order of the bytes.
-        if let Ok(bytes) = read_unread(&self.reader) {
+    /// Passes on what is in the pipe now, to `tell` and to the worker's output. Returns its length.
+    pub(crate) fn drain(&self, tell: impl Fn(Vec<u8>)) -> usize {
+        // This asks the kernel, since tokio may not have heard of the last write yet.
+        let bytes = read_unread(&self.reader).unwrap_or_default();
+        let len = bytes.len();
+        if len > 0 {
             tell(bytes.clone());
-            place.send(Order::Write(Arc::clone(&self.destination), bytes));
+            self.backlog.bytes.send_modify(|bytes| *bytes += len);
+            let _ = self.backlog.pieces.send((Arc::clone(&self.destination), bytes));
         }
+        len
     }
 
     /// Passes everything on, until no process has the pipe any more.
@@ -101,10 +115,15 @@ impl Pipe {
         while let Ok(readiness) = self.reader.ready(Interest::READABLE).await {
             // This makes the next wait last until something new is written.
             let _ = self.reader.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
-            self.drain(&tell).await;
+            let len = self.drain(&tell);
             if readiness.is_read_closed() {
                 return;
             }
+            match len < SMALL_READ_BYTES {
+                true => tokio::time::sleep(GATHER_FOR).await,
+                false => tokio::task::yield_now().await,
+            }
+            self.backlog.until_below(UNWRITTEN_BYTES_MAX).await;
         }
     }
 }

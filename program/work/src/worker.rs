@@ -51,6 +51,7 @@ struct Worker {
     runner: Runner,
     server: Server,
     own_output: OwnOutput,
+    has_warned_of_output: bool,
     estimates: Estimates,
     saves: JoinSet<()>,
     /// The queues and kinds that the newest process can handle; empty until a process is ready.
@@ -146,6 +147,7 @@ impl Worker {
             runner,
             options,
             own_output: OwnOutput::start()?,
+            has_warned_of_output: false,
             saves: JoinSet::new(),
             abilities: Abilities::default(),
             processes: BTreeMap::new(),
@@ -177,7 +179,9 @@ impl Worker {
             self.tell_crashes();
             self.start_tasks(now);
             self.start_processes(now);
-            self.ask_for_tasks(now);
+            if !self.own_output.is_behind() {
+                self.ask_for_tasks(now);
+            }
             return true;
         };
         // The time for the last reports begins when the last task that must finish has ended.
@@ -223,6 +227,9 @@ impl Worker {
         self.runner.watch_turn();
         self.watch_starts();
         self.tell_killed();
+        if self.own_output.is_behind() && !std::mem::replace(&mut self.has_warned_of_output, true) {
+            tracing::warn!("tasks wait, because the output of this worker is not read fast enough");
+        }
         while self.saves.try_join_next().is_some() {}
     }
 
@@ -233,7 +240,7 @@ impl Worker {
                 self.leasing.ordered = queues.or(self.leasing.ordered.take())
             }
             ServerEvent::Fetched(claim, lease) => self.on_fetched(claim, lease),
-            ServerEvent::Begun(lease, answer) => self.on_begun(&lease, answer),
+            ServerEvent::Begun(lease, answer) => self.on_begun(lease, answer),
             ServerEvent::Declared(answer) => self.declaring.on_answer(answer),
             ServerEvent::StatusTold => self.on_status_told(),
             ServerEvent::Saved(claim, reply) => self.on_saved(claim, reply),

@@ -72,7 +72,8 @@ fn python<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
         return Some((outer, last.map(|(line, _)| line).filter(|line| !line.starts_with(outer))));
     }
     // If the traceback has lost its end, use its last frame, which at least shows where the error
-    // was.
+    // was. The stack of a crash has no exception at all, and follows the line that says why.
+    let frame = frame.filter(|_| lines.iter().any(|line| line.contains("most recent call last")));
     Some((last.map(|(line, _)| line).or(frame)?, cause))
 }
 

@@ -26,8 +26,10 @@ pub fn unread_bytes(descriptor: impl AsFd) -> u64 {
 /// If the read fails.
 pub fn read_unread(pipe: impl AsFd) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; unread_bytes(&pipe) as usize];
-    let len = rustix::io::read(pipe, &mut bytes[..])?;
-    bytes.truncate(len);
+    if !bytes.is_empty() {
+        let len = rustix::io::read(pipe, &mut bytes[..])?;
+        bytes.truncate(len);
+    }
     Ok(bytes)
 }
 

@@ -37,7 +37,7 @@ pub(super) async fn run(args: &LogArgs) -> VerbResult {
     let id = args.id;
     if printed_bytes == 0 && client.get::<Task>(&format!("/v1/tasks/{id}")).await?.command.is_none()
     {
-        say(format_args!("task {id} has no output; of the workers, only `tripod work` sends it"));
+        say(format_args!("task {id} has printed nothing, or has not run under `tripod work`"));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -285,7 +285,7 @@ fn a_task_is_added_listed_and_shown() {
     tripod: there is no task 9, or it is no longer stored
     $ tripod log 1
     --- stderr
-    tripod: task 1 has no output; of the workers, only `tripod work` sends it
+    tripod: task 1 has printed nothing, or has not run under `tripod work`
     $ tripod ls --queue nail
     exit code: 1
     --- stderr

@@ -57,6 +57,9 @@ fn the_wait_for_a_slot_is_no_part_of_a_start() {
     }
     wait_until(|| server.get("/v1/tasks/3").body["lease"].is_object());
     let writer = fs::File::create(fifo).unwrap();
+    let counts = || server.get("/v1/queues/commands").body["counts"].take();
+    wait_until(|| counts()["running"] == 1);
+    assert_eq!(counts()["queued"], 2);
     let time =
         |text: &serde_json::Value| text.as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
     let leased = time(&server.get("/v1/tasks/3").body["lease"]["started_at"]);

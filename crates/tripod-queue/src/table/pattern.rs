@@ -210,6 +210,8 @@ rust chained, with a backtrace: Error: import failed; caused by No such file or 
         let (_, error) = printed().next().unwrap();
         let (frames, exception) = error.rsplit_once('\n').unwrap();
         let note = "[cut: it had 70000 bytes]";
+        let crash = "killed by signal 11\n  Stack (most recent call first):\n    File \"a.py\"";
+        assert_eq!(headline(crash), "killed by signal 11");
         assert_eq!(headline(&format!("{frames}\n{LEFT_OUT}\n{exception}\n{note}")), exception);
         assert_eq!(
             headline(&format!("{frames}\n{note}")),

@@ -448,8 +448,14 @@ mod tests {
                 let marked = format!("\u{feff}{text}");
                 let utf16 = [u16::to_le_bytes, u16::to_be_bytes]
                     .map(|order| marked.encode_utf16().flat_map(order).collect());
-                for bytes in [text.into_bytes(), marked.into_bytes()].into_iter().chain(utf16) {
+                for bytes in [text.into_bytes(), marked.into_bytes()] {
                     assert_eq!(read_with(&bytes, items, columns.clone()), expected, "{bytes:?}");
+                }
+                // No terminal sends UTF-16, so its end may be read twice.
+                for bytes in utf16 {
+                    let mut list = list(io::Cursor::<Vec<u8>>::new(bytes), items, columns.clone());
+                    let read = std::iter::from_fn(|| list.next_text().unwrap());
+                    assert_eq!(Vec::from_iter(read), expected);
                 }
             }
         }

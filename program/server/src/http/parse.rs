@@ -143,7 +143,7 @@ mod tests {
         check::<Submission>(
             r#"{"command": {"argv": ["a\"", 5]}}"#,
             Invalid,
-            "`command.argv`: expected a text or {\"base64\": \"...\"} at line 1 column 31, \
+            "`command.argv[1]`: expected a text or {\"base64\": \"...\"} at line 1 column 31, \
              behind `{\"command\": {\"argv\": [\"a\\\"\", 5]`",
         );
     }

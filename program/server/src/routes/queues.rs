@@ -11,6 +11,7 @@ use crate::commands::command_queue;
 use crate::convert;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
+use crate::worker;
 
 pub(crate) fn routes() -> Vec<Route> {
     let existing = |route: Route| route.errors(&[UnknownQueue]);
@@ -40,11 +41,17 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(call: AuthorizedCall) -> ApiResult<QueueStates> {
     let queues = call.server.queue.queues();
-    Ok(QueueStates { queues: queues.iter().map(|info| state(&call, info)).collect() })
+    let mut queues = Vec::from_iter(queues.iter().map(|info| state(&call, info)));
+    for state in &mut queues {
+        worker::count_waiting_commands(&call.server, &mut state.queue).await;
+    }
+    Ok(QueueStates { queues })
 }
 
 async fn show(call: AuthorizedCall) -> ApiResult<QueueState> {
-    Ok(state(&call, &find(&call.server.queue, &call.path_parameter)?))
+    let mut state = state(&call, &find(&call.server.queue, &call.path_parameter)?);
+    worker::count_waiting_commands(&call.server, &mut state.queue).await;
+    Ok(state)
 }
 
 fn state(call: &AuthorizedCall, info: &QueueInfo) -> QueueState {

@@ -14,9 +14,6 @@
 //! A record with a 3 in field 5 is a note on the run before it, which older releases skip. Field 8
 //! is the peak outside of the jobs that can wait, and field 9 is 1 if the jobs did not fit
 //! together.
-//!
-//! The files named only `NN` have an older format, without single runs. They are used for a command
-//! that has neither a run nor a mark in the `.runs` file.
 
 use std::collections::HashMap;
 use std::fs::{self, File};

@@ -36,8 +36,9 @@ impl Worker {
             return;
         }
         let mut listeners =
-            self.processes.values().filter(|it| it.accepts_crash_reports && !it.is_outdated);
+            self.processes.values_mut().filter(|it| it.accepts_crash_reports && !it.is_outdated);
         if let Some(process) = listeners.find(|it| it.phase == ProcessPhase::Idle) {
+            process.unanswered_crashes.iter_mut().for_each(|count| *count += self.crashes.len());
             for crash in self.crashes.drain(..) {
                 process.channel.send(&serde_json::json!({ "crash": crash }));
             }

@@ -62,6 +62,8 @@ pub(super) struct Process {
     /// Whether the process gets no further task, and ends once it is idle.
     pub(super) is_outdated: bool,
     pub(super) accepts_crash_reports: bool,
+    /// How many reports of crashes the process has yet to answer; `None` if it answers none.
+    pub(super) unanswered_crashes: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -194,6 +196,7 @@ impl Worker {
                 keeps_share: false,
                 is_outdated: false,
                 accepts_crash_reports: false,
+                unanswered_crashes: None,
             };
             self.processes.insert(number, process);
             self.runner.monitor().start_what_fits();
@@ -257,6 +260,7 @@ impl Worker {
         (process.phase, process.used_bytes) = (ProcessPhase::Idle, usage.used_bytes);
         process.code.replace_by(ready.code);
         process.accepts_crash_reports = ready.crashes;
+        process.unanswered_crashes = ready.answers_crashes.then_some(0);
         process.keeps_share = std::mem::take(&mut self.starts.is_on_demand) && !process.is_extra;
         if !process.keeps_share {
             self.runner.return_share(number, usage.used_bytes);

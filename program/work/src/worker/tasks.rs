@@ -48,6 +48,8 @@ pub(super) struct Task {
     /// attempt.
     pub(super) is_sent: bool,
     pub(super) is_final: bool,
+    /// The lease, while the process is still busy with the reports of crashes.
+    unsent: Option<Box<Lease>>,
     /// Whether the process has sent a line about the task.
     pub(super) has_begun: bool,
     /// Set while a heartbeat waits for its answer. Later lines wait here, so that all are answered
@@ -193,6 +195,7 @@ impl Worker {
             facts,
             is_sent: false,
             is_final: false,
+            unsent: None,
             has_begun: false,
             later: None,
             may_wait: !self.leasing.is_single(&lease.kind)
@@ -209,23 +212,31 @@ impl Worker {
         } else if lease.attempts_max == 1 {
             self.server.begin(lease);
         } else {
-            self.send(number, &lease);
+            self.send(number, lease);
         }
     }
 
-    fn send(&mut self, number: u64, lease: &Lease) {
-        if let Some(Process { task: Some(task), channel, phase: ProcessPhase::Busy, .. }) =
-            self.processes.get_mut(&number)
+    fn send(&mut self, number: u64, lease: Box<Lease>) {
+        if let Some(Process {
+            task: Some(task),
+            channel,
+            phase: ProcessPhase::Busy,
+            unanswered_crashes,
+            ..
+        }) = self.processes.get_mut(&number)
         {
+            if *unanswered_crashes > Some(0) {
+                return task.unsent = Some(lease);
+            }
             (task.is_sent, task.is_final) = (true, lease.attempts_max == 1);
             if let Some((began, _)) = task.timeout.as_mut().filter(|_| task.is_final) {
                 *began = Instant::now();
             }
-            channel.send(lease);
+            channel.send(&lease);
         }
     }
 
-    pub(super) fn on_begun(&mut self, lease: &Lease, answer: Result<bool, QueueError>) {
+    pub(super) fn on_begun(&mut self, lease: Box<Lease>, answer: Result<bool, QueueError>) {
         let Some(number) = self.number_of(lease.claim()) else { return };
         if answer
             .inspect_err(|error| tracing::warn!(task = lease.task, %error, "cannot begin"))
@@ -305,6 +316,11 @@ impl Worker {
             (ProcessMessage::Ready(ready), _) if process.phase == ProcessPhase::Starting => {
                 self.tie_processes();
                 return self.on_ready(number, ready);
+            }
+            (ProcessMessage::Noted {}, task) if process.unanswered_crashes > Some(0) => {
+                process.unanswered_crashes.iter_mut().for_each(|count| *count -= 1);
+                let unsent = task.as_mut().and_then(|task| task.unsent.take());
+                return unsent.into_iter().for_each(|lease| self.send(number, lease));
             }
             (message, Some(Task { later: Some(later), .. })) => return later.push(message),
             (ProcessMessage::Heartbeat { steps, progress }, Some(running)) => {

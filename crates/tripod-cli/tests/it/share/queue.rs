@@ -103,22 +103,17 @@ fn memory_and_time_are_learned_by_command_and_directory() {
 
 #[test]
 fn a_waiting_caller_is_told_how_long_by_what_was_learned() {
-    use tripod::scheduler::adaptive::{Learner, TaskProfile};
     let machine = Machine::new();
-    // As commit bb1ed0f has stored it, in one of these files.
-    let folder = machine.dir.home().join("tripod/learned-share");
-    std::fs::create_dir(&folder).unwrap();
-    let kind = format!(
-        "{}\0sh\0-c\0{}",
-        machine.dir.path().canonicalize().unwrap().display(),
-        super::HOLD
-    );
-    let learner = Learner::new();
-    learner.note_duration(&TaskProfile::new(kind), std::time::Duration::from_secs(3600));
-    learner.save(folder.join("00")).unwrap();
-    for number in 1..64 {
-        std::fs::hard_link(folder.join("00"), folder.join(format!("{number:02}"))).unwrap();
-    }
+    assert!(machine.hold("--mem 300M").end().success());
+    // Make that run last an hour. Its duration is the seventh field after the mark of the format.
+    let files = std::fs::read_dir(machine.dir.home().join("tripod/learned-share")).unwrap();
+    let mut files = files.map(|file| file.unwrap().path());
+    let path = files.find(|path| path.extension().is_some_and(|it| it == "runs")).unwrap();
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[56..64].copy_from_slice(&3_600_000_u64.to_le_bytes());
+    bytes.truncate(bytes.len() - 4);
+    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    std::fs::write(path, bytes).unwrap();
     let first = machine.hold("--mem 300M");
     let said = stderr(&machine.run("--mem 300M --max-wait 0", "true"));
     assert!(said.contains("waits about 59m") || said.contains("waits about 1h 00m"), "{said}");

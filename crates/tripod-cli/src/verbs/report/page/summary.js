@@ -31,7 +31,7 @@ function figures() {
   return [
     ['Duration', duration(totals.wall_ms), data.periods.length > 1
       ? `resumed ${plural(data.periods.length - 1, 'time')}` : `from ${timeOfDay(0)}`],
-    ['Commands', count(totals.commands),
+    ['Commands ended', count(totals.commands),
       `${aSecond < 10 ? aSecond.toFixed(1) : count(Math.round(aSecond))} per second`],
     ['Processor time', duration(totals.processor_ms), `${atOnce.toFixed(1)} processors on average`],
     // Small commands can end before anybody has looked at them.
