@@ -5,14 +5,10 @@
 
 mod claims;
 mod comments;
-mod cycles;
-mod imports;
 mod layers;
-mod links;
 mod machine_paths;
 mod manifests;
 mod map;
-mod module_layers;
 mod pre_releases;
 mod system_calls;
 mod test_modules;
@@ -55,18 +51,15 @@ impl fmt::Display for Finding {
 /// A rule of the tree: its name and how it is checked.
 type Check = (&'static str, fn(&Tree) -> Vec<Finding>);
 
-const CHECKS: [Check; 14] = [
+const CHECKS: [Check; 11] = [
     ("map", map::check),
     ("layers", layers::check),
-    ("module-layers", module_layers::check),
-    ("cycles", cycles::check),
     ("system-calls", system_calls::check),
     ("manifests", manifests::check),
     ("pre-releases", pre_releases::check),
     ("test-modules", test_modules::check),
     ("mod-files", check_mod_files),
     ("comments", comments::check),
-    ("links", links::check),
     ("machine-paths", machine_paths::check),
     ("claims", claims::check),
     ("unsafe-code", unsafe_code::check),

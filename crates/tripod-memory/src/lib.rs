@@ -87,7 +87,7 @@
 //
 // Lower modules come first: `sync` and `sys`, `accounting`, `cache` and `pressure`, `engine`,
 // `api`, then `sealed` and `protected`. Each may import only lower ones, and `engine` also a few
-// types of `api`; `cargo xtask tidy` checks this.
+// types of `api`.
 mod accounting;
 mod api;
 mod cache;

@@ -1,7 +1,7 @@
 //! The engine: polls tasks on the user's tokio runtime, in the order that the
 //! [`queue`](crate::queue) decides.
 //!
-//! It has three layers, and `cargo xtask tidy` checks that imports run only downward:
+//! It has three layers, and imports run only downward:
 //!
 //! 1. **Loops** run the scheduler. A [`driver`] polls tasks, the [`alarm`] fires timers, and the
 //!    [`patrol`] looks after blocked threads.

@@ -66,7 +66,7 @@
 
 // `queue` and `heap` decide, `reports` has errors and other plain values, `admission` gives tasks
 // their memory, `engine` runs them, and `api` has the types that users hold. Each module may import
-// only the modules before it in this list; `cargo xtask tidy` checks this.
+// only the modules before it in this list.
 pub mod adaptive;
 mod admission;
 mod api;
